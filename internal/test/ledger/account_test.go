@@ -19,6 +19,7 @@ type account struct {
 	mu         sync.Mutex
 	began      time.Time
 	records    map[string]*record // by MessageId
+	repeated   []message          // the further messages of a rolling restart
 	watched    []*record          // the messages for the bystander, which are not in the scenario
 	brokerBack time.Time          // when the broker's last restart ended
 	faults     []span
@@ -147,7 +148,7 @@ func (a *account) missingAtNeighbour(m *record) bool {
 
 func (a *account) allCalls() []*call {
 	var calls []*call
-	for _, m := range a.messages {
+	for _, m := range slices.Concat(a.messages, a.repeated) {
 		calls = append(calls, a.records[m.id].calls...)
 	}
 	return calls

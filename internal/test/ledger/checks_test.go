@@ -25,7 +25,7 @@ const (
 
 // check adds the violations that show only in the complete account.
 func (a *account) check() {
-	for _, planned := range a.messages {
+	for _, planned := range slices.Concat(a.messages, a.repeated) {
 		m := a.records[planned.id]
 		a.checkCopies(m)
 		a.checkNeighbour(m)

@@ -15,4 +15,7 @@
 //	-without a,b  removes features, to find those that a failure needs
 //	-history      logs the whole history of each seed
 //	-timing       adds the checks that only hold on an idle machine, such as that of RateLimit
+//	-rolling      instead drains and restarts each of three nodes under load, with one seed
+//
+// The rolling restart takes minutes, so it runs only on request: make ledger TESTFLAGS=-rolling.
 package ledger

@@ -23,7 +23,8 @@ func (r *run) beginFault(text string) (end func()) {
 
 // A sharedBroker is the broker of several runs.
 type sharedBroker struct {
-	*brokertest.Broker
+	*brokertest.Broker // the first node
+	nodes              []*brokertest.Broker
 	// declaring keeps restarts and declarations apart, because RabbitMQ can leave a quorum queue
 	// without a leader if it ends right after the declaration.
 	declaring sync.RWMutex
@@ -42,6 +43,10 @@ func (b *sharedBroker) restart(ctx context.Context, how feature, runs []*run, pr
 		close(prepared)
 		return nil
 	}
+	if how == rollingRestart {
+		close(prepared)
+		return b.roll(ctx, runs)
+	}
 	time.Sleep(prepareAt)
 	b.declaring.Lock()
 	defer b.declaring.Unlock()
@@ -57,14 +62,21 @@ func (b *sharedBroker) restart(ctx context.Context, how feature, runs []*run, pr
 		return err
 	}
 	time.Sleep(haltAfter)
+	return duringFault(runs, string(how)+" begins", func() error {
+		if err := halt(ctx); err != nil {
+			return err
+		}
+		return b.Start(ctx)
+	})
+}
+
+// duringFault records a restart as a fault of all runs.
+func duringFault(runs []*run, text string, restart func() error) error {
 	ends := make([]func(), len(runs))
 	for i, r := range runs {
-		ends[i] = r.beginFault(string(how) + " begins")
+		ends[i] = r.beginFault(text)
 	}
-	err = halt(ctx)
-	if err == nil {
-		err = b.Start(ctx)
-	}
+	err := restart()
 	for i, r := range runs {
 		ends[i]()
 		r.noteBrokerBack()

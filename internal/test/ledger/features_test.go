@@ -92,9 +92,10 @@ var serviceEvents = []feature{visit, purge, deleteIsolated, fillIsolated}
 
 // Restarts of the broker. A scenario has at most one.
 const (
-	noRestart  feature = "steadybroker"
-	stopBroker feature = "stopbroker"
-	killBroker feature = "killbroker"
+	noRestart      feature = "steadybroker"
+	stopBroker     feature = "stopbroker"
+	killBroker     feature = "killbroker"
+	rollingRestart feature = "rolling" // of a cluster; only with the flag -rolling
 )
 
 // percentages has the share of seeds that draw each feature.

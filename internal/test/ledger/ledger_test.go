@@ -29,6 +29,7 @@ var (
 	seedCount      = flag.Uint64("seeds", 0, "the number of seeds")
 	logHistory     = flag.Bool("history", false, "log the whole history of each seed")
 	checkTiming    = flag.Bool("timing", false, "add the checks that only hold on an idle machine")
+	rolling        = flag.Bool("rolling", false, "run a rolling restart of a cluster instead")
 	added, removed = featureSet{}, featureSet{}
 )
 
@@ -41,11 +42,11 @@ func TestMain(m *testing.M) {
 func TestFaultLedger(t *testing.T) {
 	for batch := range slices.Chunk(chosenScenarios(), seedsPerBroker) {
 		t.Run("broker", func(t *testing.T) {
-			broker := &sharedBroker{Broker: brokertest.Private(t)}
+			broker := startBroker(t)
 			t.Log(broker)
 			fixture.LogQueuesOnFailure(t, broker.Broker)
 			// A restart affects all virtual hosts, so only seeds with the same one run together.
-			for _, restart := range []feature{killBroker, stopBroker, noRestart} {
+			for _, restart := range []feature{killBroker, stopBroker, rollingRestart, noRestart} {
 				group := slices.DeleteFunc(slices.Clone(batch), func(s *scenario) bool { return s.restart() != restart })
 				if len(group) > 0 {
 					t.Run(string(restart), func(t *testing.T) { runTogether(t, broker, restart, group) })
@@ -55,8 +56,22 @@ func TestFaultLedger(t *testing.T) {
 	}
 }
 
+func startBroker(t *testing.T) *sharedBroker {
+	t.Helper()
+	var nodes []*brokertest.Broker
+	if *rolling {
+		nodes = brokertest.Cluster(t, clusterSize)
+	} else {
+		nodes = append(nodes, brokertest.Private(t))
+	}
+	return &sharedBroker{Broker: nodes[0], nodes: nodes}
+}
+
 // chosenScenarios returns the scenarios that the flags ask for, sorted by their restart.
 func chosenScenarios() []*scenario {
+	if *rolling {
+		return []*scenario{rollingScenario(max(*firstSeed, 1))}
+	}
 	seeds := fixedSeeds
 	if *firstSeed > 0 || *seedCount > 0 {
 		seeds = nil
@@ -75,7 +90,7 @@ func chosenScenarios() []*scenario {
 func repeatCommand(seed uint64) string {
 	var flags []string
 	flag.Visit(func(f *flag.Flag) {
-		if f.Name == "with" || f.Name == "without" || f.Name == "timing" {
+		if slices.Contains([]string{"with", "without", "timing", "rolling"}, f.Name) {
 			flags = append(flags, fmt.Sprintf("-%s=%v", f.Name, f.Value))
 		}
 	})
@@ -109,7 +124,7 @@ func runTogether(t *testing.T, broker *sharedBroker, restart feature, scenarios 
 	require.NoError(t, err, "restarting the broker")
 
 	concurrently(runs, (*run).drain)
-	if slices.ContainsFunc(runs, (*run).mayBeHeldByBroker) && fixture.Release(t, broker.Broker) {
+	if slices.ContainsFunc(runs, (*run).mayBeHeldByBroker) && fixture.Release(t, broker.nodes...) {
 		concurrently(runs, func(r *run) {
 			if r.provokesHolding() {
 				r.noteBrokerBack()
@@ -137,7 +152,7 @@ func concurrently(runs []*run, do func(*run)) {
 func verify(t *testing.T, a *account) {
 	t.Helper()
 	a.check()
-	t.Logf("%d messages, %d calls, %d held keys, %d faults: %v", len(a.messages), len(a.allCalls()), len(a.heldKeys), len(a.faults), a.has)
+	t.Logf("%d messages, %d calls, %d held keys, %d faults: %v", len(a.records), len(a.allCalls()), len(a.heldKeys), len(a.faults), a.has)
 	if *logHistory {
 		t.Logf("%v\n%s", a.scenario, a.historyOf(""))
 	}

@@ -27,6 +27,9 @@ type observer struct {
 func (r *run) connection(name, url string) *ladder.Connection {
 	c, o := fixture.Patient(url), observer{name: name, account: r.account}
 	c.Name, c.Heartbeat, c.Observer, c.Logger = name, heartbeat, o, slog.New(slog.NewTextHandler(o, nil))
+	for _, node := range r.broker.nodes[1:] {
+		c.URLs = append(c.URLs, node.URL(r.vhost))
+	}
 	return c
 }
 

@@ -80,6 +80,11 @@ func (r *run) setUp(ctx context.Context) error {
 	}
 	return r.declare(ctx, "binding the queues", func(context.Context) error {
 		return r.withChannel(func(ch *amqp.Channel) error {
+			if r.has[rollingRestart] {
+				if err := ch.QueueBind(bystanderName, bystanderName, topicExchange, false, nil); err != nil {
+					return err
+				}
+			}
 			return errors.Join(
 				ch.QueueBind(workQueue, destination, topicExchange, false, nil),
 				ch.QueueBind(deadQueue, "", deadExchange, false, nil),

@@ -121,7 +121,7 @@ func (s *scenario) drawFeatures(with, without featureSet) {
 }
 
 func (s *scenario) hasBystander() bool {
-	return slices.ContainsFunc(serviceEvents, func(f feature) bool { return s.has[f] })
+	return s.has[rollingRestart] || slices.ContainsFunc(serviceEvents, func(f feature) bool { return s.has[f] })
 }
 
 // provokesHolding reports whether a level can keep an expired message from its next queue. RabbitMQ
@@ -133,6 +133,8 @@ func (s *scenario) provokesHolding() bool {
 // restart returns how the broker is restarted.
 func (s *scenario) restart() feature {
 	switch {
+	case s.has[rollingRestart]:
+		return rollingRestart
 	case s.has[killBroker]:
 		return killBroker
 	case s.has[stopBroker]:
