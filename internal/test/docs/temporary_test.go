@@ -73,10 +73,10 @@ func (s *eventsSite) visit(t *testing.T, exchange, key string) (conn *amqp.Conne
 }
 
 // collect collects the messages of a new exclusive queue.
-func (s *eventsSite) collect(t *testing.T, exchange, key string) (*amqp.Connection, *fixture.Arrivals) {
+func (s *eventsSite) collect(t *testing.T, exchange, key string) *fixture.Arrivals {
 	t.Helper()
 	conn, queue := s.visit(t, exchange, key)
-	return conn, fixture.Collect(t, fixture.ChannelOn(t, conn), s.ladder, queue)
+	return fixture.Collect(t, fixture.ChannelOn(t, conn), s.ladder, queue)
 }
 
 func (s *eventsSite) requireNothingToReport(t *testing.T) {
@@ -108,8 +108,8 @@ func TestSubscribersLeaveDuringABurst(t *testing.T) {
 			require.NoError(t, err)
 			require.NoError(t, s.ch.QueueBind("billing", "order.*", "events", false, nil))
 			permanent := fixture.Collect(t, s.ch, s.ladder, "billing")
-			_, staying := s.collect(t, r.to, "order.*")
-			_, other := s.collect(t, r.to, "invoice.#")
+			staying := s.collect(t, r.to, "order.*")
+			other := s.collect(t, r.to, "invoice.#")
 			leaving := make([]*amqp.Connection, visitors)
 			for i := range leaving {
 				leaving[i], _ = s.visit(t, r.to, "order.*")
@@ -159,7 +159,8 @@ func TestConsumerBehindAForwardingQueue(t *testing.T) {
 			var got fixture.Arrivals
 			config := ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "orders", Retry: ladder.FixedSteps{eventsUnit}}
 			fixture.Start(t, s.ladder, config, func(_ context.Context, d *ladder.Delivery) error {
-				if got.Add(d, "orders"); d.Attempt == 1 {
+				got.Add(d, "orders")
+				if d.Attempt == 1 {
 					return fixture.ErrTest
 				}
 				return nil
@@ -187,7 +188,7 @@ func TestConsumerBehindAForwardingQueue(t *testing.T) {
 func TestForwardingQueueTakesDirectMessagesToo(t *testing.T) {
 	t.Parallel()
 	s := forwardBehind.follow(t, false)
-	_, got := s.collect(t, forwardBehind.to, "order.*")
+	got := s.collect(t, forwardBehind.to, "order.*")
 	s.publish(t, "events", "order.placed", amqp.Publishing{Expiration: "60000"})
 	assert.Empty(t, got.WaitFor(t, 1)[0].Expiration)
 }
@@ -204,7 +205,7 @@ func TestForwardingQueueOutlivesAnAutoDeleteExchange(t *testing.T) {
 	s.requireNothingToReport(t)
 
 	require.NoError(t, s.ch.ExchangeDeclare("events", "topic", true, true, false, false, nil))
-	_, got := s.collect(t, "events", "order.*")
+	got := s.collect(t, "events", "order.*")
 	s.delay(t, "order.expired", amqp.Publishing{})
 	fixture.RequireOnTime(t, got.WaitFor(t, 1))
 }

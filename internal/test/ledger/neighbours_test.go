@@ -81,7 +81,8 @@ func (r *run) stopService(p *replica) {
 	p.cancel()
 	for _, result := range p.results {
 		select {
-		case <-result:
+		case err := <-result:
+			r.note("Run of %s returns %v", p.name, err)
 		case <-time.After(maxWait):
 			r.violate(stepFailed, "Run of %s does not return", p.name)
 		}

@@ -145,8 +145,9 @@ func TestFaultSpareQueueReleasesStuckMessages(t *testing.T) {
 	t.Run("level", func(t *testing.T) {
 		t.Parallel()
 		s, ctx := newLevel(t), fixture.Unhurried(t)
+		bindGone := func(ch *amqp.Channel) error { return s.ladder.Bind(ctx, ch, "gone", boundDestination) }
 		remedy := stick(s, ops.DeadLettersStuck, func() {
-			s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(ctx, ch, "gone", boundDestination) })
+			s.do(bindGone)
 			s.delayRaw(sent, time.Second, boundDestination, nil)
 		})
 		assert.Regexp(t, " bind SPARE DESTINATION`.* unbind SPARE DESTINATION`.* delete SPARE", remedy)
