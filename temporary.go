@@ -99,9 +99,13 @@ func (l *Ladder) sharedEntryRequests(queue string, destinations []string) (reque
 		return nil, others
 	}
 	presence := entry.Of(l.prefix, queue).Presence()
-	var output, input, unbind []session.Request
+	var permitted, output, input, unbind []session.Request
 	for _, destination := range destinations {
 		key, _ := l.BindingKey(destination)
+		// Removing a binding that never exists makes the broker check the user's topic permission.
+		permitted = append(permitted, func(ch *amqp.Channel, noWait bool) error {
+			return ch.ExchangeUnbind(entry.SharedInput(l.prefix), key, l.delivery, noWait, nil)
+		})
 		output = append(output, declare.BindRequest(entry.SharedQueue(l.prefix), key, queue))
 		input = append(input, Binding{Source: l.delivery, Destination: presence, Target: ToExchange, Key: key}.request())
 		unbind = append(unbind, func(ch *amqp.Channel, _ bool) error { return ch.QueueUnbind(queue, key, l.delivery, nil) })
@@ -115,7 +119,7 @@ func (l *Ladder) sharedEntryRequests(queue string, destinations []string) (reque
 		durable := !entry.IsServerNamed(queue)
 		return ch.ExchangeDeclare(presence, "direct", durable, true, true, noWait, amqp.Table{"alternate-exchange": entry.SharedInput(l.prefix)})
 	}
-	return slices.Concat([]session.Request{ladderExists}, declareRequests(l.sharedEntryObjects()), output,
+	return slices.Concat([]session.Request{ladderExists}, permitted, declareRequests(l.sharedEntryObjects()), output,
 		[]session.Request{declarePresence, declare.BindRequest(presence, presenceKey, queue)}, input, unbind), others
 }
 

@@ -10,6 +10,8 @@ import (
 type Cleaned struct {
 	Queues    []string `json:"queues"`
 	Exchanges []string `json:"exchanges"`
+	// Bindings has the bindings that were deleted without their exchange, as "KEY of EXCHANGE".
+	Bindings []string `json:"bindings,omitempty"`
 }
 
 // Clean deletes the [Leftovers] of deleted queues: each deleted queue's failed queue, entry queue
@@ -36,5 +38,5 @@ func (o *Operator) Clean(ctx context.Context) (Cleaned, error) {
 	if err == nil {
 		err = c.Run(ctx)
 	}
-	return Cleaned{Queues: c.Queues, Exchanges: c.Exchanges}, err
+	return Cleaned{Queues: c.Queues, Exchanges: c.Exchanges, Bindings: c.Bindings}, err
 }

@@ -38,7 +38,7 @@ func (c *bindCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams
 type unbindCommand struct{ bindArguments }
 
 func (c *unbindCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
-	o, _, err := flags.operator()
+	o, _, err := flags.operator(logTo(stdio.err))
 	if err != nil {
 		return err
 	}

@@ -31,7 +31,7 @@ func (cleanCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) 
 	}
 	defer o.Close()
 	cleaned, err := o.Clean(ctx)
-	nothing := len(cleaned.Queues)+len(cleaned.Exchanges) == 0
+	nothing := len(cleaned.Queues)+len(cleaned.Exchanges)+len(cleaned.Bindings) == 0
 	switch {
 	case nothing && err != nil:
 		return err
@@ -45,6 +45,9 @@ func (cleanCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) 
 	}
 	for _, name := range cleaned.Exchanges {
 		fmt.Fprintf(stdio.out, "exchange %s is deleted\n", name)
+	}
+	for _, name := range cleaned.Bindings {
+		fmt.Fprintf(stdio.out, "binding %s is deleted\n", name)
 	}
 	return err
 }

@@ -22,7 +22,7 @@ import (
 // quorum queue, it never delivers after a cancel. It has none of RabbitMQ's bugs.
 var assumptions = []struct{ behaviour, test string }{
 	{"declaring an object or a binding again changes nothing", "TestDeclareIsRepeatable"},
-	{"unbinding a queue that is not bound changes nothing", "TestOnlyShortLivedQueuesUseTheSharedEntry"},
+	{"removing a binding that does not exist changes nothing", "TestOnlyShortLivedQueuesUseTheSharedEntry"},
 	{"a missing object closes the channel with NOT_FOUND", "TestBrokerRefusesMissingObjectsAndExchangesInUse"},
 	{"deleting an exchange if unused fails only if it has a binding", "TestBrokerRefusesMissingObjectsAndExchangesInUse"},
 	{"the refusal of x-stream-offset names the queue's type", "TestBrokerNamesTheQueueTypeWhenItRefusesAnOffset"},

@@ -82,8 +82,8 @@ func (ch *channel) answer(d *decoder) {
 		ch.declareQueue(d)
 	case queueBind:
 		ch.bind(d, queueBindOK)
-	case queueUnbind:
-		ch.unbindQueue(d)
+	case queueUnbind, exchangeUnbind:
+		ch.unbind(d)
 	case basicQos:
 		d.long() // the limit in bytes
 		ch.prefetch = int(d.short())
@@ -186,12 +186,17 @@ func (ch *channel) bind(d *decoder, reply method) {
 	}
 }
 
-func (ch *channel) unbindQueue(d *decoder) {
+func (ch *channel) unbind(d *decoder) {
 	destination, source, key := d.name(), d.shortString(), d.shortString()
+	removed := binding{destination: destination, key: key, toQueue: ch.current == queueUnbind}
 	if e := ch.broker.exchanges[source]; e != nil {
-		e.bindings = slices.DeleteFunc(e.bindings, func(b binding) bool { return b == binding{destination, key, true} })
+		e.bindings = slices.DeleteFunc(e.bindings, func(b binding) bool { return b == removed })
 	}
-	ch.send(queueUnbindOK)
+	if removed.toQueue {
+		ch.send(queueUnbindOK)
+	} else if !d.flags().has(bindNoWait) {
+		ch.send(exchangeUnbindOK)
+	}
 }
 
 func (ch *channel) beginPublish(d *decoder) {

@@ -62,6 +62,8 @@ const (
 	exchangeDeleteOK  = classExchange | 21
 	exchangeBind      = classExchange | 30
 	exchangeBindOK    = classExchange | 31
+	exchangeUnbind    = classExchange | 40
+	exchangeUnbindOK  = classExchange | 51
 
 	queueDeclare   = classQueue | 10
 	queueDeclareOK = classQueue | 11

@@ -31,7 +31,7 @@ import (
 // the unused entries, waits for fresh statistics, and deletes only objects that are still unused.
 type Cleanup struct {
 	*broker.Client
-	Queues, Exchanges []string // the objects that Run has deleted
+	Queues, Exchanges, Bindings []string // the objects that Run has deleted
 
 	removedBindings map[string][]management.Binding // by entry queue
 
@@ -45,8 +45,13 @@ func (c *Cleanup) Run(ctx context.Context) (err error) {
 	if err == nil {
 		err = c.deleteReplayExchanges(ctx)
 	}
-	if err == nil {
-		err = c.deletePresenceExchanges(ctx, before)
+	if err == nil && len(before.Leftovers.DeadEnds) > 0 {
+		err = c.WithSession(ctx, func(s *session.Session) (err error) {
+			for _, b := range before.Leftovers.DeadEnds {
+				err = errors.Join(err, c.deleteDeadEnd(ctx, s, b))
+			}
+			return err
+		})
 	}
 	if err != nil || len(before.Leftovers.Entries) == 0 {
 		return err
@@ -76,26 +81,33 @@ func (c *Cleanup) deleteReplayExchanges(ctx context.Context) error {
 	return c.WithSession(ctx, func(s *session.Session) error { return c.deleteExchanges(ctx, s, names) })
 }
 
-// deletePresenceExchanges deletes the routes of short-lived queues that are gone. The broker
-// refuses to delete a presence exchange whose queue exists, even on a stopped node.
-func (c *Cleanup) deletePresenceExchanges(ctx context.Context, before *snapshot.Snapshot) error {
-	if len(before.Leftovers.DeadEnds) == 0 {
+// deleteDeadEnd deletes the route of a short-lived queue that is gone. If a queue of the same name
+// has returned with other destinations, only the old binding is deleted.
+func (c *Cleanup) deleteDeadEnd(ctx context.Context, s *session.Session, b management.Binding) error {
+	presence := b.Destination
+	if slices.Contains(c.Exchanges, presence) {
 		return nil
 	}
-	return c.WithSession(ctx, func(s *session.Session) error {
-		for _, b := range before.Leftovers.DeadEnds {
-			if slices.Contains(c.Exchanges, b.Destination) {
-				continue
-			}
-			err := s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(b.Destination, true, false) })
-			if refused, ok := broker.AsRefusal(err); err == nil {
-				c.Exchanges = append(c.Exchanges, b.Destination)
-			} else if !ok || refused.Code != amqp.PreconditionFailed {
-				return broker.WrapError(ctx, "delete exchange "+b.Destination, session.Explain(err))
-			}
+	onward, err := c.Management.BindingsFrom(ctx, c.VHost, presence)
+	if err != nil && !errors.Is(err, management.ErrNotFound) {
+		return err
+	}
+	err = s.Do(ctx, func(ch *amqp.Channel) error {
+		if len(onward) > 0 {
+			return unbind(ch, b)
 		}
-		return nil
+		return ch.ExchangeDelete(presence, true, false)
 	})
+	switch refused, ok := broker.AsRefusal(err); {
+	case ok && refused.Code == amqp.PreconditionFailed: // RabbitMQ 3 hides the bindings of a queue that is down
+	case err != nil:
+		return broker.WrapError(ctx, "delete the route through exchange "+presence, session.Explain(err))
+	case len(onward) > 0:
+		c.Bindings = append(c.Bindings, b.Key+" of "+presence)
+	default:
+		c.Exchanges = append(c.Exchanges, presence)
+	}
+	return nil
 }
 
 func (c *Cleanup) readSnapshot(ctx context.Context) (*snapshot.Snapshot, error) {

@@ -25,10 +25,11 @@ type File struct {
 
 	text               []byte
 	defined            map[Reference]bool
-	missingInBindings  []Reference // undefined sources and destinations of bindings
-	missingInArguments []Reference // alternate and dead-letter exchanges that were undefined when seen
-	exchangesEnd       int         // offset of the bracket that closes the exchanges
-	cuts               []span      // text to remove: the bindings of Dropped, and transient parameters
+	presenceOfQueues   map[Reference]bool // without the ladder's name; filled when it is first needed
+	missingInBindings  []Reference        // undefined sources and destinations of bindings
+	missingInArguments []Reference        // alternate and dead-letter exchanges that were undefined when seen
+	exchangesEnd       int                // offset of the bracket that closes the exchanges
+	cuts               []span             // text to remove: the bindings of Dropped, and transient parameters
 }
 
 // A span is a range of byte offsets in File.text.
@@ -83,7 +84,7 @@ func (f *File) bindingVisitor() func(binding, span) {
 	return func(b binding, at span) {
 		ends := []Reference{{ladder.ToExchange, b.VHost, b.Source}, {ladder.BindingTarget(b.DestinationType), b.VHost, b.Destination}}
 		for _, r := range ends {
-			if f.lacks(r) && (isTransient(r, b) || f.isOrphanedPresence(r)) {
+			if f.lacks(r) && isTransient(r, b) || f.isOrphanedPresence(r) {
 				if f.cuts = append(f.cuts, at); !dropped[r] {
 					dropped[r], f.Dropped = true, append(f.Dropped, r)
 				}

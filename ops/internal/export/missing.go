@@ -98,12 +98,24 @@ func sharedEntryExchange(r Reference) (Exchange, bool) {
 // as an exclusive one. Restored without its queue, the exchange would keep messages from being
 // parked.
 func (f *File) isOrphanedPresence(r Reference) bool {
+	if r.kind != ladder.ToExchange || !strings.Contains(r.Name, entry.SharedInfix) { // spares most names the slow pattern
+		return false
+	}
 	found := sharedEntryPattern.FindStringSubmatch(r.Name)
-	if found == nil || r.kind != ladder.ToExchange {
+	if found == nil {
 		return false
 	}
 	names, ok := entry.ParsePresence(found[1], r.Name)
-	return ok && names.Target() != "" && f.lacks(Reference{ladder.ToQueue, r.VHost, names.Target()})
+	if ok && f.presenceOfQueues == nil { // a name can have only the hash of its queue's name
+		f.presenceOfQueues = map[Reference]bool{}
+		for q := range f.defined {
+			if q.kind == ladder.ToQueue {
+				f.presenceOfQueues[Reference{r.kind, q.VHost, entry.Of("", q.Name).Presence()}] = true
+			}
+		}
+	}
+	names.Ladder = ""
+	return ok && !f.presenceOfQueues[Reference{r.kind, r.VHost, names.Presence()}]
 }
 
 // anyLadder matches the end of a ladder's name in any format, and a dot.

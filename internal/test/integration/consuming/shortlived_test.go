@@ -267,12 +267,40 @@ func TestUnbindNeedsOnlyThePermissionsOfBind(t *testing.T) {
 	t.Parallel()
 	l, url := twoLevels(t), brokertest.VHost(t)
 	fixture.DeclareBound(t, fixture.Declare(t, l, url), l, "mailer", "news", "sport")
-	ch := fixture.OpenChannel(t, fixture.AsUser(t, url, "^$", "^mailer$", `\.delivery$`))
-	require.NoError(t, l.Unbind(testwait.Context(t), ch, "mailer", "news", "sport"))
+	restricted := fixture.AsUser(t, url, "^$", "^mailer$", `\.delivery$`)
+	require.NoError(t, l.Unbind(testwait.Context(t), fixture.OpenChannel(t, restricted), "mailer", "news", "sport"))
+
+	var log fixture.LockedBuffer
+	connection := fixture.Patient(restricted)
+	connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	o, err := ops.New(ops.Config{Ladder: l, Connection: connection})
+	require.NoError(t, err)
+	defer o.Close()
+	require.NoError(t, o.Unbind(testwait.Context(t), "mailer", "news"))
+	assert.Contains(t, log.String(), "may remove only direct bindings")
+
 	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(url)})
 	sendThroughALevel(t, l, p, "news", 1)
 	sendThroughALevel(t, l, p, "sport", 1)
 	fixture.WaitForCount(t, url, l.ParkingQueue(), 2)
+}
+
+func TestRefusedDestinationLeavesNoRoute(t *testing.T) {
+	t.Parallel()
+	l, url, ctx := twoLevels(t), brokertest.VHost(t), fixture.Unhurried(t)
+	ch, vhost := fixture.Declare(t, l, url), fixture.VHostOf(t, url)
+	conn := fixture.OpenConnection(t, fixture.AsUser(t, url, ".*", ".*", ".*"))
+	require.NoError(t, brokertest.For(t).Broker.PermitTopics(ctx, "user-"+vhost, vhost, l.DeliveryExchange(), ".*", "news$"))
+	own := fixture.ChannelOn(t, conn)
+	queue := subscribe(t, l, own, "news")
+	require.ErrorIs(t, l.BindTemporary(ctx, fixture.ChannelOn(t, conn), queue, "secret"), ladder.ErrAccessRefused)
+
+	entitled := subscribe(t, l, ch, "secret")
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(url)})
+	sendThroughALevel(t, l, p, "secret", 1)
+	take(t, ch, entitled)
+	sendThroughALevel(t, l, p, "news", 1)
+	assert.Equal(t, "news", l.ParseDelivery(take(t, own, queue)).Destination)
 }
 
 func TestBindTemporaryRefuses(t *testing.T) {

@@ -78,8 +78,8 @@ func TestACompletedExportRestoresAllExchanges(t *testing.T) {
 	call(http.MethodPost, "definitions", restored.Vhost, "", completed.Definitions)
 	assert.ElementsMatch(t, exchanges(s.vhost), exchanges(restored.Vhost))
 
-	// The presence exchanges of exclusive queues are not added, because the export lacks those queues.
-	for _, name := range []string{"", "browser"} {
+	// The routes of exclusive queues are not restored, because the export lacks those queues.
+	for _, name := range []string{"", "browser", "a browser"} {
 		exclusive, err := ch.QueueDeclare(name, false, true, true, false, nil)
 		require.NoError(t, err)
 		require.NoError(t, s.ladder.BindTemporary(fixture.Unhurried(t), ch, exclusive.Name, "news"))
@@ -90,7 +90,9 @@ func TestACompletedExportRestoresAllExchanges(t *testing.T) {
 	require.NoError(t, err)
 	assert.Empty(t, completed.Missing)
 	call(http.MethodPost, "definitions", restored.Vhost, "", completed.Definitions)
-	assert.NotRegexp(t, "browser|amq.gen", fmt.Sprint(completed.Added))
+	var routes []struct{ Destination string }
+	require.NoError(t, json.Unmarshal(call(http.MethodGet, "exchanges", restored.Vhost, "/"+s.ladder.DeliveryExchange()+"/bindings/source", nil), &routes))
+	assert.Equal(t, 1, strings.Count(fmt.Sprint(routes), entry.SharedInfix), "only the queue pod is restored: %v", routes)
 	timed := entry.Of(s.ladder.String(), boundQueue)
 	require.Contains(t, fmt.Sprint(exchanges(restored.Vhost)), timed.Paused())
 	call(http.MethodDelete, "queues", restored.Vhost, "/"+timed.PauseTimer(), nil)

@@ -182,6 +182,7 @@ func TestRoutesWithoutAQueueAreFoundAndCleaned(t *testing.T) {
 	fixture.WaitForCount(t, s.url, l.ParkingQueue(), 1)
 
 	stranded := []string{s.strandRoute("gone", "news"), s.strandRoute("gone-too", "sport")}
+	returned := s.strandRoute("pod", "news")
 	s.findsSaying(ops.Leftovers, "", "Messages for news are dropped")
 	assert.Contains(t, s.notes(), "have left routes for sport")
 	_, _ = s.operator.ReplayParked(ctx, nil, nil)
@@ -190,6 +191,7 @@ func TestRoutesWithoutAQueueAreFoundAndCleaned(t *testing.T) {
 	cleaned, err := s.operator.Clean(ctx)
 	require.NoError(t, err)
 	assert.ElementsMatch(t, stranded, cleaned.Exchanges)
+	assert.Equal(t, []string{"*.*.news of " + returned}, cleaned.Bindings)
 	assert.Empty(t, s.notes())
 	sendMany(t, p, l, 1, "news", "sport")
 	fixture.WaitForCount(t, s.url, l.ParkingQueue(), 2)
