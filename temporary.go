@@ -24,6 +24,8 @@ import (
 // Each short-lived queue has a presence exchange, which is auto-delete. Its only binding leads to
 // that queue and matches no message, so all messages go to the alternate exchange. The broker
 // deletes the presence exchange with the queue, and a destination without queues is parked again.
+// One exchange for each destination would not do: the last subscriber to leave could delete it
+// under one that is joining, whose channel the broker would then close.
 
 // presenceKey is the key of a presence exchange's binding. It is not a key of any ladder.
 const presenceKey = "ladder-presence"
