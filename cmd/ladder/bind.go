@@ -19,6 +19,9 @@ A queue with a length limit and reject-publish can delay other queues while it i
 therefore isolates such a queue when it binds it for the first time. After "ladder isolate --all", it also isolates any other
 queue that is not bound yet and has no consumers.
 
+A classic queue that is auto-delete, is not durable or expires within an hour is bound through the shared entry queue, so that
+its deletion cannot stop the ladder. The last hop to such a queue is at most once.
+
 Examples:
   ladder bind mailer email.delivery email.digest`
 }
