@@ -571,11 +571,14 @@ func TestFaultAlertsKnowWhatRabbitMQExports(t *testing.T) {
 	}
 	require.Equal(t, 0, do("declare", "--consumer", "mailer=email", "--exchange", "amq.topic").code) // with a failed queue
 	require.Equal(t, 0, do("--name", "classic", "--queue-type", "classic", "declare").code)
-	_, err := nodes[0].Ctl(t.Context(), "eval", `rabbit_amqqueue:rebalance(quorum, ".*", ".*").`)
+	ch := channel(t, nodes[0].AMQPURL())
+	_, err := ch.QueueDeclare("pod", true, true, false, false, nil)
+	require.NoError(t, err)
+	require.Equal(t, 0, do("bind", "pod", "news").code) // with the shared entry queue
+	_, err = nodes[0].Ctl(t.Context(), "eval", `rabbit_amqqueue:rebalance(quorum, ".*", ".*").`)
 	require.NoError(t, err)
 
 	// Nothing takes the dead letters of level 0. Those of the others are parked.
-	ch := channel(t, nodes[0].AMQPURL())
 	require.NoError(t, ch.ExchangeDelete("ladder.3x1s.delivery", false, false))
 	for key, count := range map[string]int{"0.0.1.email": 40, "0.1.0.email": 1, "1.0.0.email": 1} {
 		exchange := fmt.Sprintf("ladder.3x1s.level-%02d", 2-strings.Index(strings.ReplaceAll(key, ".", ""), "1"))
@@ -593,7 +596,7 @@ func TestFaultAlertsKnowWhatRabbitMQExports(t *testing.T) {
 			return of("queue_messages", "level-00") == 40 && of("queue_messages_ready", "level-00") == 0 && of("queue_messages_ready", "parking") == 2 &&
 				of("queue_messages", "level-01") == 0 && of("queue_messages", "level-02") == 0 && of("queue_messages_published_total", "level-02") == 1 &&
 				of("queue_messages_ready", "hold-0") == 1 && of("queue_messages_bytes", "hold-1") > 0 && of("queue_messages_ready_bytes", "hold-1") == 0 &&
-				of("queue_messages_ready", "exchange-sink.amq.topic") == 0 &&
+				of("queue_messages_ready", "exchange-sink.amq.topic") == 0 && of("queue_messages", "level-entry-shared") == 0 &&
 				!slices.ContainsFunc(holding, func(queue string) bool { return limit(s.series, prefix+"queue_messages", queue) < 0 })
 		})
 		s.arguments = []string{"--levels", "3", "--unit", "1s", "--endpoint", endpoint}
