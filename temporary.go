@@ -38,8 +38,10 @@ const presenceKey = "ladder-presence"
 // is at most once: a message is lost if the broker stops at that moment, or if the queue refuses
 // it. BindTemporary removes the queue's direct bindings for the same destinations.
 //
-// BindTemporary declares the objects that it needs, with the same permissions as [Ladder.Declare].
-// In a ladder without a [Ladder.EntryQueue], it does the same as Bind.
+// BindTemporary declares the objects that it needs, so it needs the permissions of [Ladder.Declare]
+// besides write permission for the queue. In a ladder without a [Ladder.EntryQueue], it does the
+// same as Bind. Like Bind, it cannot detect isolation, and an isolated queue would get each message
+// twice.
 func (l *Ladder) BindTemporary(ctx context.Context, ch *amqp.Channel, queue string, destinations ...string) error {
 	if ch == nil || !l.hasEntryQueues() {
 		return l.Bind(ctx, ch, queue, destinations...)
