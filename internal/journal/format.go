@@ -156,7 +156,7 @@ func (n *Note) decode(line string) bool {
 }
 
 func (h *Header) valid() bool {
-	return isValidTime(h.Time) && h.Slack >= 0 && h.Slack <= 1 && h.Dropped >= 0 && h.Dropped <= 1<<40 && len(h.Writer)+len(h.Program) <= 2*MaxText
+	return isValidTime(h.Time) && h.Slack >= 0 && h.Slack <= 1 && h.Dropped >= 0 && int64(h.Dropped) <= 1<<40 && len(h.Writer)+len(h.Program) <= 2*MaxText
 }
 
 func (n *Note) valid() bool {
