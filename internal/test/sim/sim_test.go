@@ -21,6 +21,7 @@ import (
 	"testing/synctest"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 var (
@@ -40,15 +41,32 @@ func TestSimulation(t *testing.T) {
 		if *onlyKeys && !newScenario(seed).hasKeys() {
 			continue
 		}
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			s, h := newScenario(seed), new(history)
-			defer report(t, seed, s, h)
-			assert.NotPanics(t, func() {
-				synctest.Test(t, func(t *testing.T) { simulate(t, s, h) })
-			}, "goroutines remain after all programs have stopped")
-		})
+		runSeed(t, seed)
 	}
+}
+
+// In this seed, a single active consumer with a low rate stops while the broker nacks its retries.
+// Its next subscription is open already, and must not get the messages that it requeues.
+func TestShutdownWithAnUnusedSubscription(t *testing.T) {
+	t.Parallel()
+	const seed = 3661
+	require.Regexp(t, `(?s)single active consumer true.*rate interval 5s.*nacks all messages.*a consumer stops`, newScenario(seed).String(),
+		"the seed has another scenario now: find one like the comment describes")
+	for range 5 {
+		runSeed(t, seed)
+	}
+}
+
+func runSeed(t *testing.T, seed int) {
+	t.Helper()
+	t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+		t.Parallel()
+		s, h := newScenario(seed), new(history)
+		defer report(t, seed, s, h)
+		assert.NotPanics(t, func() {
+			synctest.Test(t, func(t *testing.T) { simulate(t, s, h) })
+		}, "goroutines remain after all programs have stopped")
+	})
 }
 
 func report(t *testing.T, seed int, s *scenario, h *history) {
