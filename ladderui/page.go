@@ -89,6 +89,14 @@ func New(config Config) (http.Handler, error) {
 // When ctx ends, a running replay stops, and its remaining messages stay in their queue. Other
 // changes get 30 seconds to finish.
 func Serve(ctx context.Context, config Config, port int, started func(address string)) error {
+	return ListenAndServe(ctx, config, fmt.Sprintf("127.0.0.1:%d", port), started)
+}
+
+// ListenAndServe is like [Serve], but listens on the given host and port, such as "0.0.0.0:8090" in
+// a container. If it listens on all interfaces, the page's URL has the host 127.0.0.1.
+//
+// The page has no TLS, so anybody who can read its traffic learns the secret.
+func ListenAndServe(ctx context.Context, config Config, hostPort string, started func(address string)) error {
 	if config.Authorize == nil {
 		config.Authorize = func(*http.Request) bool { return true }
 	}
@@ -97,7 +105,7 @@ func Serve(ctx context.Context, config Config, port int, started func(address st
 		return err
 	}
 	defer page.background.stop()
-	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", fmt.Sprintf("127.0.0.1:%d", port))
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", hostPort)
 	if err != nil {
 		return err
 	}
@@ -110,7 +118,7 @@ func Serve(ctx context.Context, config Config, port int, started func(address st
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second, BaseContext: func(net.Listener) context.Context { return serving }}
 	ended := make(chan error, 1)
 	go func() { ended <- server.Serve(listener) }()
-	started("http://" + listener.Addr().String() + path)
+	started("http://" + browsable(listener.Addr()) + path)
 	select {
 	case err := <-ended:
 		return err
@@ -123,6 +131,14 @@ func Serve(ctx context.Context, config Config, port int, started func(address st
 		return server.Close()
 	}
 	return nil
+}
+
+// browsable returns a host and port at which a browser on this machine reaches a listener.
+func browsable(listening net.Addr) string {
+	if tcp, ok := listening.(*net.TCPAddr); ok && tcp.IP.IsUnspecified() {
+		return fmt.Sprintf("127.0.0.1:%d", tcp.Port)
+	}
+	return listening.String()
 }
 
 var errStopped = errors.New("the page's server was stopped")

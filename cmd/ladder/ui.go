@@ -3,6 +3,9 @@ package main
 import (
 	"context"
 	"fmt"
+	"net"
+	"net/netip"
+	"strconv"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -12,8 +15,9 @@ import (
 )
 
 type uiCommand struct {
-	Port     int  `help:"The port on 127.0.0.1. Default: any free port."`
-	ReadOnly bool `help:"Allow no changes."`
+	Port     int    `help:"The port to listen on. Default: any free port."`
+	Listen   string `help:"The IP address to listen on." default:"127.0.0.1" placeholder:"IP"`
+	ReadOnly bool   `help:"Allow no changes."`
 }
 
 func (uiCommand) Help() string {
@@ -22,15 +26,22 @@ correct, export and drop messages. With a journal it shows waiting retries and t
 With --database it also shows what is due, and changes timers.
 The overview waits 15 seconds for the broker. For a slower broker, raise --timeout.
 
-The page is only reachable from this machine, at the address that the command prints.
+By default, the page is only reachable from this machine, at the address that the command prints.
 To use it from another machine, forward the port:
 
-  ssh -L 8090:127.0.0.1:8090 host ladder ui --port 8090`
+  ssh -L 8090:127.0.0.1:8090 host ladder ui --port 8090
+
+In a container, add --listen 0.0.0.0, and publish the port only on 127.0.0.1.
+The page has no TLS, so others on the network could read the secret in its address.`
 }
 
 func (c *uiCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	if c.Port < 0 || c.Port > 65535 {
 		return fmt.Errorf("%w: --port %d: must be from 0 to 65535", errUsage, c.Port)
+	}
+	ip, err := netip.ParseAddr(c.Listen)
+	if err != nil {
+		return fmt.Errorf("%w: --listen %q: must be an IP address without a port, such as 0.0.0.0", errUsage, c.Listen)
 	}
 	o, _, err := flags.operator(logTo(stdio.err), func(config *ops.Config) {
 		if flags.Timeout == defaultTimeout {
@@ -56,7 +67,7 @@ func (c *uiCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) 
 		defer pool.Close()
 		config.Database = pool
 	}
-	return ladderui.Serve(ctx, config, c.Port, func(address string) {
+	return ladderui.ListenAndServe(ctx, config, net.JoinHostPort(ip.String(), strconv.Itoa(c.Port)), func(address string) {
 		if flags.wantsJSON() {
 			_ = writeJSON(stdio.out, map[string]any{"address": address})
 			return

@@ -53,4 +53,7 @@ func TestUI(t *testing.T) {
 	r := command(t, "ui", "--port", "99999")
 	require.Equal(t, exitUsage, r.code)
 	require.Contains(t, r.err, "--port 99999")
+	r = command(t, "ui", "--listen", ":8090")
+	require.Equal(t, exitUsage, r.code)
+	require.Contains(t, r.err, `--listen ":8090": must be an IP address`)
 }
