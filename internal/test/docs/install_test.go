@@ -31,7 +31,10 @@ func TestFaultInstall(t *testing.T) {
 
 	made := shell(t, clone, `scripts/release "$@"`, version)
 	assert.Empty(t, shell(t, clone, "git status --porcelain"))
-	shell(t, clone, printed(t, made, "git push"))
+	first, second, _ := strings.Cut(printed(t, made, "git push"), "\n")
+	shell(t, clone, first)
+	assert.Equal(t, version, shell(t, origin, "git tag"), "GitHub starts no workflow for a push of more than three tags")
+	shell(t, clone, second)
 	tags := []string{version}
 	for _, module := range []string{"cmd/ladder", "ladderotel", "ladderui", "ladderwatermill", "timer"} {
 		tags = append(tags, module+"/"+version)
