@@ -5,10 +5,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"io"
 	"log/slog"
 	"net"
-	"net/http/httptest"
 	"net/url"
 	"sync"
 	"sync/atomic"
@@ -299,54 +297,11 @@ func TestLogsHaveNoPassword(t *testing.T) {
 	assert.NotContains(t, err.Error(), "topsecret")
 }
 
-// overTLS puts a TLS listener in front of a broker. It returns the listener's URL and the
-// certificate to trust, which is httptest's.
-func overTLS(t *testing.T, target string) (string, *x509.CertPool) {
-	t.Helper()
-	server := httptest.NewTLSServer(nil)
-	defer server.Close()
-	pool := x509.NewCertPool()
-	pool.AddCert(server.Certificate())
-	u, err := url.Parse(target)
-	require.NoError(t, err)
-	listener, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: server.TLS.Certificates, MinVersion: tls.VersionTLS12})
-	require.NoError(t, err)
-	var serving sync.WaitGroup
-	t.Cleanup(func() {
-		assert.NoError(t, listener.Close())
-		serving.Wait()
-	})
-	broker := u.Host
-	serving.Go(func() {
-		for {
-			client, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			serving.Go(func() { passBetween(client, broker) })
-		}
-	})
-	u.Scheme, u.Host = "amqps", listener.Addr().String()
-	return u.String(), pool
-}
-
-// passBetween copies bytes between a client and an address until one side closes.
-func passBetween(client net.Conn, target string) {
-	defer client.Close() //nolint:errcheck // it may be closed already
-	server, err := net.Dial("tcp", target)
-	if err != nil {
-		return
-	}
-	defer server.Close() //nolint:errcheck // it may be closed already
-	ended := make(chan struct{}, 2)
-	go func() { _, _ = io.Copy(server, client); ended <- struct{}{} }()
-	go func() { _, _ = io.Copy(client, server); ended <- struct{}{} }()
-	<-ended
-}
-
 func TestTLS(t *testing.T) {
 	t.Parallel()
-	target, trusted := overTLS(t, brokertest.For(t).URL)
+	target, certificate := brokertest.OverTLS(t, brokertest.For(t).URL)
+	trusted := x509.NewCertPool()
+	trusted.AddCert(certificate)
 	c := sessionConfig(target)
 	c.TLS = &tls.Config{RootCAs: trusted, MinVersion: tls.VersionTLS12}
 	k := keepSession(t, c, session.Events{})

@@ -133,7 +133,7 @@ func garbling(t *testing.T, target, payload string) string {
 	broker := u.Host
 	serving.Go(func() {
 		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
-			serving.Go(func() { passBetween(&garbler{Conn: client, payload: payload}, broker) })
+			serving.Go(func() { brokertest.Forward(&garbler{Conn: client, payload: payload}, broker) })
 		}
 	})
 	u.Host = listener.Addr().String()
