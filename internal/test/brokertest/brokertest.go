@@ -69,6 +69,7 @@ type Broker struct {
 	server     *testserver.Server // nil for the broker of LADDER_AMQP_URL
 	cluster    []*Broker          // the nodes that were started together, with this one
 	guarded    bool               // guardWorkers has run on it
+	explained  sync.Once          // prints the log after a failure
 }
 
 // AMQPURL returns the URL of the broker's default virtual host. Its user is an administrator.

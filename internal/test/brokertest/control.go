@@ -3,6 +3,7 @@ package brokertest
 import (
 	"context"
 	"fmt"
+	"io"
 	"strings"
 )
 
@@ -122,5 +123,21 @@ func (b *Broker) tellQueue(ctx context.Context, vhost, queue, function string) e
 		sys:%s(case amqqueue:get_pid(Q) of {Leader, _} -> Leader; Classic -> Classic end).`, vhost, queue, function))
 }
 
-// Log returns the last 2,000 bytes of the broker's log, which has only warnings and errors.
+// Log returns the last 8,000 bytes of the broker's log, which has only warnings and errors.
 func (b *Broker) Log(ctx context.Context) (string, error) { return b.do(ctx, "log") }
+
+// PrintLog prints the end of the broker's log, to explain a failure. It prints nothing for the broker
+// of LADDER_AMQP_URL.
+func (b *Broker) PrintLog(out io.Writer) {
+	if b.server == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), logTimeout)
+	defer cancel()
+	log, err := b.Log(ctx)
+	if err != nil {
+		fmt.Fprintf(out, "brokertest: the log of %s cannot be read: %v\n", b, err)
+		return
+	}
+	fmt.Fprintf(out, "brokertest: the log of %s ends with:\n%s\n", b, log)
+}

@@ -86,14 +86,6 @@ func Quick(tb testing.TB) {
 	testserver.Quick(tb)
 }
 
-// needBroker skips a test unless it is quick or slow tests were asked for. It also gives the test
-// the attribute by which .ci/run chooses the tests for a second version of RabbitMQ.
-func needBroker(tb testing.TB) {
-	tb.Helper()
-	testserver.Slow(tb)
-	tb.Attr("needs", "broker")
-}
-
 // AfterTests makes Main call f after the package's tests, for example to end another shared server.
 func AfterTests(tb testing.TB, f func() error) {
 	tb.Helper()
@@ -165,11 +157,12 @@ func sharedFor(tb testing.TB) *Broker {
 	if !mainRuns {
 		tb.Fatal(errNoMain)
 	}
-	needBroker(tb)
+	testserver.Slow(tb)
 	broker, err := Shared(tb.Context())
 	if err != nil {
 		testserver.GiveUp(tb, err)
 	}
+	broker.explainFailure(tb)
 	return broker
 }
 
@@ -191,11 +184,12 @@ func Controlled(tb testing.TB) *Broker {
 	if !mainRuns {
 		tb.Fatal(errNoMain)
 	}
-	needBroker(tb)
+	testserver.Slow(tb)
 	broker, err := controlled.get(tb.Context())
 	if err != nil {
 		testserver.GiveUp(tb, err)
 	}
+	broker.explainFailure(tb)
 	return broker
 }
 
@@ -214,7 +208,7 @@ var controlled = lazyBroker{find: func(ctx context.Context) (*Broker, error) {
 // it skips or fails the test like [For]. It waits while four other tests have their own brokers.
 func Cluster(tb testing.TB, n int) []*Broker {
 	tb.Helper()
-	needBroker(tb)
+	testserver.Slow(tb)
 	clusters <- struct{}{}
 	tb.Cleanup(func() { <-clusters })
 	brokers, err := StartCluster(tb.Context(), n)
@@ -228,7 +222,20 @@ func Cluster(tb testing.TB, n int) []*Broker {
 			}
 		}
 	})
+	for _, b := range brokers {
+		b.explainFailure(tb)
+	}
 	return brokers
+}
+
+// explainFailure adds the end of the broker's log to the output of the first test that fails.
+func (b *Broker) explainFailure(tb testing.TB) {
+	tb.Helper()
+	tb.Cleanup(func() {
+		if tb.Failed() {
+			b.explained.Do(func() { b.PrintLog(tb.Output()) })
+		}
+	})
 }
 
 // clusters has an element for each running cluster. More of them would starve two cores.

@@ -7,11 +7,13 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/test/testserver"
 )
 
 func TestSharedBrokerSurvivesAWorkerWithoutAQueue(t *testing.T) {
 	t.Parallel()
-	needBroker(t)
+	testserver.Slow(t)
 	b, err := startShared(t.Context())
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, b.Close()) })

@@ -54,9 +54,9 @@ func removeAll(ctx context.Context, dir string) error {
 	}
 }
 
-// lastLines returns the end of a log, short enough for an error.
+// lastLines returns enough of a log's end to hold a crash report of Erlang.
 func lastLines(log []byte) string {
-	const most = 2000
+	const most = 8000
 	if len(log) > most {
 		log = log[len(log)-most:]
 	}

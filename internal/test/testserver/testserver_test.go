@@ -27,7 +27,6 @@ func TestServersEndWithTheirProcess(t *testing.T) {
 	}
 	t.Parallel()
 	testserver.Slow(t)
-	t.Attr("needs", "broker")
 	victim := exec.CommandContext(testwait.Context(t), os.Args[0], "-test.run=^TestServersEndWithTheirProcess$")
 	victim.Env = append(os.Environ(), variable+"=yes")
 	stdout, err := victim.StdoutPipe()

@@ -4,13 +4,15 @@
 //
 // It finds or starts a broker as internal/test/brokertest does. The command gets the broker's URLs
 // and version in LADDER_AMQP_URL, LADDER_MANAGEMENT_URL and LADDER_BROKER_VERSION. withbroker
-// forwards signals, stops the broker after the command and exits with the command's status.
+// forwards signals, stops the broker after the command and exits with the command's status. If the
+// command fails without a signal, it prints the end of the broker's log.
 package main
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -47,7 +49,7 @@ func run(args []string) int {
 		fmt.Fprintln(os.Stderr, "withbroker:", err)
 		return 1
 	}
-	code := runCommand(args, broker, signals)
+	code := runCommand(args, broker, signals, os.Stderr)
 	if err := brokertest.CloseShared(); err != nil {
 		fmt.Fprintln(os.Stderr, "withbroker: ending the broker:", err)
 		code = max(code, 1)
@@ -71,9 +73,9 @@ func start(signals <-chan os.Signal) (*brokertest.Broker, error) {
 	return brokertest.Shared(ctx)
 }
 
-func runCommand(args []string, broker *brokertest.Broker, signals <-chan os.Signal) int {
+func runCommand(args []string, broker *brokertest.Broker, signals <-chan os.Signal, stderr io.Writer) int {
 	cmd := exec.Command(args[0], args[1:]...) //nolint:noctx,gosec // running what it is given is its purpose; it ends by signals
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, stderr
 	cmd.Env = append(
 		os.Environ(),
 		"LADDER_AMQP_URL="+broker.AMQPURL(),
@@ -81,16 +83,20 @@ func runCommand(args []string, broker *brokertest.Broker, signals <-chan os.Sign
 		"LADDER_BROKER_VERSION="+broker.Version(),
 	)
 	if err := cmd.Start(); err != nil {
-		fmt.Fprintln(os.Stderr, "withbroker:", err)
+		fmt.Fprintln(stderr, "withbroker:", err)
 		return exitNoStart
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	for {
+	for signalled := false; ; {
 		select {
 		case sig := <-signals:
+			signalled = true
 			_ = cmd.Process.Signal(sig) // fails only if the command has just ended
 		case err := <-ended:
+			if err != nil && !signalled {
+				broker.PrintLog(stderr)
+			}
 			return exitStatus(err)
 		}
 	}

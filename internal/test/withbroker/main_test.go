@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
@@ -19,7 +21,7 @@ func TestCommandGetsTheBrokerAndGivesItsStatus(t *testing.T) {
 	broker := brokertest.For(t).Broker
 	file := filepath.Join(t.TempDir(), "env")
 	script := `printf '%s %s %s' "$LADDER_AMQP_URL" "$LADDER_MANAGEMENT_URL" "$LADDER_BROKER_VERSION" >"$1"; exit 7`
-	require.Equal(t, 7, runCommand([]string{"sh", "-c", script, "sh", file}, broker, nil))
+	require.Equal(t, 7, runCommand([]string{"sh", "-c", script, "sh", file}, broker, nil, os.Stderr))
 	got, err := os.ReadFile(file)
 	require.NoError(t, err)
 	require.Equal(t, broker.AMQPURL()+" "+broker.ManagementURL()+" "+broker.Version(), string(got))
@@ -28,9 +30,9 @@ func TestCommandGetsTheBrokerAndGivesItsStatus(t *testing.T) {
 func TestExitStatus(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
-	require.Equal(t, 0, runCommand([]string{"true"}, broker, nil))
-	require.Equal(t, 128+int(syscall.SIGKILL), runCommand([]string{"sh", "-c", "kill -9 $$"}, broker, nil))
-	require.Equal(t, exitNoStart, runCommand([]string{"/no/such/command"}, broker, nil))
+	require.Equal(t, 0, runCommand([]string{"true"}, broker, nil, os.Stderr))
+	require.Equal(t, 128+int(syscall.SIGKILL), runCommand([]string{"sh", "-c", "kill -9 $$"}, broker, nil, os.Stderr))
+	require.Equal(t, exitNoStart, runCommand([]string{"/no/such/command"}, broker, nil, os.Stderr))
 }
 
 func TestSignalsReachTheCommand(t *testing.T) {
@@ -41,7 +43,7 @@ func TestSignalsReachTheCommand(t *testing.T) {
 	status := make(chan int, 1)
 	go func() {
 		script := `trap 'exit 3' TERM; : >"$1"; while :; do sleep 0.01; done`
-		status <- runCommand([]string{"sh", "-c", script, "sh", ready}, broker, signals)
+		status <- runCommand([]string{"sh", "-c", script, "sh", ready}, broker, signals, os.Stderr)
 	}()
 	require.Eventually(t, func() bool {
 		_, err := os.Stat(ready)
@@ -49,4 +51,17 @@ func TestSignalsReachTheCommand(t *testing.T) {
 	}, 10*time.Second, 10*time.Millisecond)
 	signals <- syscall.SIGTERM
 	require.Equal(t, 3, <-status)
+}
+
+func TestFailurePrintsTheEndOfTheLog(t *testing.T) {
+	t.Parallel()
+	broker := brokertest.Controlled(t)
+	require.NoError(t, broker.Eval(testwait.Context(t), `logger:error("the last words").`))
+	var stderr strings.Builder
+	require.Equal(t, 0, runCommand([]string{"true"}, broker, nil, &stderr))
+	require.Empty(t, stderr.String())
+	require.True(t, testwait.Poll(testwait.Limit, func() bool {
+		require.Equal(t, 1, runCommand([]string{"false"}, broker, nil, &stderr))
+		return strings.Contains(stderr.String(), "the last words")
+	}), &stderr)
 }
