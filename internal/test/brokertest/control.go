@@ -76,8 +76,10 @@ func (b *Broker) Eval(ctx context.Context, code string) error {
 
 // evaluate is like Eval, and returns the last expression's value in the form "{ok, VALUE}".
 func (b *Broker) evaluate(ctx context.Context, code string) (string, error) {
+	// The official image has erl_call only beside the real erl.
+	const path = `PATH="$PATH:$(dirname "$(readlink -f "$(command -v erl)")")"; `
 	// Each caller needs its own name. With -r, all those of one second would get the same.
-	output, err := b.Shell(ctx, `erl_call -h caller$$ -sname "${RABBITMQ_NODENAME:-rabbit}" -e <<'END'`+"\n"+code+"\nEND")
+	output, err := b.Shell(ctx, path+`erl_call -h caller$$ -sname "${RABBITMQ_NODENAME:-rabbit}" -e <<'END'`+"\n"+code+"\nEND")
 	if err == nil && !strings.HasPrefix(output, "{ok,") {
 		return "", fmt.Errorf("brokertest: evaluating %s: %s", code, output)
 	}
