@@ -355,12 +355,17 @@ func (m *timeFlag) UnmarshalText(text []byte) error {
 	return err
 }
 
+// linkedVersion is set by scripts/dist. Without it, the command prints the version of its module.
+var linkedVersion string
+
 type versionFlag bool
 
 // BeforeReset prints the version and exits, before kong checks the other flags.
 func (versionFlag) BeforeReset(app *kong.Kong) error {
 	version := "(unknown)"
-	if info, ok := debug.ReadBuildInfo(); ok {
+	if linkedVersion != "" {
+		version = linkedVersion
+	} else if info, ok := debug.ReadBuildInfo(); ok {
 		version = info.Main.Version
 	}
 	_, err := fmt.Fprintln(app.Stdout, "ladder", version)

@@ -15,9 +15,11 @@ import (
 	"os/signal"
 	"strings"
 	"syscall"
+	_ "time/tzdata" // the image has no time zones
 
 	"github.com/alecthomas/kong"
 	"github.com/willabides/kongplete"
+	_ "golang.org/x/crypto/x509roots/fallback" // only used on a system without CA certificates, such as the image
 
 	"github.com/rabbitladder/ladder/internal/deadline"
 )
