@@ -1,4 +1,5 @@
 # Pinned, so that everyone and CI see the same findings.
+ACTIONLINT_VERSION    := v1.7.12
 GOLANGCI_LINT_VERSION := v2.15.0
 GOTESTSUM_VERSION     := v1.13.0
 
@@ -9,6 +10,8 @@ SOAKTIME ?= 5m
 TESTFLAGS ?=
 # What make bench measures and where it writes: see bench/main.go. BENCHFLAGS=-quick takes two minutes and writes nothing.
 BENCHFLAGS ?= -out docs/performance
+# What make dist builds the command for.
+PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 
 GOLANGCI_LINT := $(GO) run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)
 WITHBROKER    := $(GO) run ./internal/test/withbroker --
@@ -24,9 +27,22 @@ INTEGRATION := $(addprefix ./internal/test/integration/,operating/ publishing/ c
 # The modules that need PostgreSQL or a browser. A few tests of cmd/ladder need PostgreSQL, too.
 MODULES := ./ladderui/% ./timer/% ./examples/timers/% ./internal/test/docs/timers/% ./bench/%
 
-# All packages with tests, except that of make compat. Those that wait longest come first.
+# All packages with tests, except those of make compat and make test-dist. Those that wait longest come first.
 LONGEST := $(INTEGRATION) ./cmd/ladder/ ./ladderui/ ./timer/
-TESTED  := $(LONGEST) $(filter-out $(LONGEST) ./internal/test/compat/%,$(call with,^func (Test|Example|Fuzz)))
+TESTED  := $(LONGEST) $(filter-out $(LONGEST) ./internal/test/compat/% ./internal/test/dist/,$(call with,^func (Test|Example|Fuzz)))
+
+# The packages whose tests need a server or start one, and all others.
+SLOW := $(filter $(call with,brokertest\.Main|postgrestest\.|testserver\.Slow) ./internal/test/servers/,$(TESTED))
+UNIT := $(filter-out $(SLOW),$(TESTED))
+
+# The fault tests that take too long for the gate of CI, without the prefix TestFault. docs/guarantees.md names none of them.
+LONG := InspectTheReplicasOfAJournal InspectACluster InspectAStandstill ManagementAPIOfATwin ClusterSharesLeaders
+LONG += MigrateAJournal Install RemoveWhileMessagesMove MigrateWaitsForHoldingQueues PauseEndsAfterARestart
+LONG += ShortLivedQueuesAndAKilledBroker MoveKilledAgainAndAgain InspectAFullQueue ParkingPolicyFreesWhatIsStuck
+LONG += InspectStuckDeadLetters AlertsKnowWhatRabbitMQExports AlertsFireAndStaySilent AlarmLeavesNoHeldMessageOnItsWay
+LONG += Control ControlOfACluster PagesKeepNoBodies StopForAnHour Outage LateMessage
+LONG += WhenWillTheBacklogBeGone PageShowsABlockedLevel
+LONG_PATTERN := TestFault($(subst $() ,|,$(LONG)))\b
 
 # The packages with tests that make test runs on a broker.
 QUICK := $(call with,brokertest\.Quick)
@@ -74,19 +90,23 @@ test: ## run the unit tests, the simulation, and the main paths on a real broker
 	@$(WITHBROKER) $(GO) test $(PACKAGES) $(BUILDARGS) -p 4 -parallel 4 $(TESTFLAGS)
 	@echo '==> passed; make test-all adds the slow tests and the race detector'
 
-# test-watermill and compat have one package each, so they run in parallel.
 .PHONY: test-all
-test-all: test-slow test-holding test-faults test-modules ## run all tests: the six targets below
-	@$(MAKE) --no-print-directory -j 2 test-watermill compat
+test-all: test-race test-slow test-holding test-faults test-modules test-long test-watermill test-dist compat ## run all tests: the nine targets below
+
+.PHONY: test-race
+test-race: PACKAGES = $(filter-out $(MODULES),$(UNIT))
+test-race: ## run the simulation and the packages that need no server, with the race detector
+	@$(if $(RACE),,echo 'make $@: without the race detector, which needs a C compiler' >&2)
+	@$(COMPILE)
+	@$(SLOWTEST) $(TESTFLAGS)
 
 # Tests whose names begin with TestFault kill brokers or take long.
 .PHONY: test-slow
-test-slow: PACKAGES = $(filter-out $(MODULES),$(TESTED))
-test-slow: ## run the quick and slow tests of the library and the command, with the race detector and PostgreSQL
+test-slow: PACKAGES = $(filter-out $(MODULES),$(SLOW))
+test-slow: ## run the library's and the command's packages that need a broker or PostgreSQL
 	@scripts/ensure-broker
 	@scripts/ensure-postgres
 	@scripts/ensure-promtool
-	@$(if $(RACE),,echo 'make $@: without the race detector, which needs a C compiler' >&2)
 	@$(COMPILE)
 	@$(WITHBROKER) $(SLOWTEST) -skip '^TestFault' -parallel 10 $(TESTFLAGS)
 
@@ -105,7 +125,7 @@ test-faults: PACKAGES = $(filter $(call with,^func TestFault),$(filter-out $(MOD
 test-faults: ## kill brokers, split clusters and cut networks
 	@scripts/ensure-broker
 	@scripts/ensure-promtool
-	@$(WITHBROKER) $(SLOWTEST) -tags grafana -run '^TestFault' -p 2 -parallel 5 $(TESTFLAGS)
+	@$(WITHBROKER) $(SLOWTEST) -tags grafana -run '^TestFault' -skip '^$(LONG_PATTERN)' -p 2 -parallel 5 $(TESTFLAGS)
 
 .PHONY: test-modules
 test-modules: PACKAGES = $(filter $(MODULES),$(TESTED))
@@ -114,7 +134,16 @@ test-modules: ## run the tests of the modules that need PostgreSQL or a browser,
 	@scripts/ensure-postgres
 	@scripts/ensure-chromium
 	@$(COMPILE)
-	@$(WITHBROKER) $(SLOWTEST) -parallel 12 $(TESTFLAGS)
+	@$(WITHBROKER) $(SLOWTEST) -skip '^$(LONG_PATTERN)' -parallel 12 $(TESTFLAGS)
+
+.PHONY: test-long
+test-long: PACKAGES = $(filter $(call with,^func $(LONG_PATTERN)),$(TESTED))
+test-long: ## run the slowest fault tests, which the two targets above leave out
+	@scripts/ensure-broker
+	@scripts/ensure-postgres
+	@scripts/ensure-promtool
+	@scripts/ensure-chromium
+	@$(WITHBROKER) $(SLOWTEST) -tags grafana -run '^$(LONG_PATTERN)' -p 2 -parallel 5 $(TESTFLAGS)
 
 # Watermill's tests have a data race of their own. With the tag stress they wait longer.
 .PHONY: test-watermill
@@ -124,7 +153,14 @@ test-watermill: ## run the tests that Watermill has for each Pub/Sub
 	@scripts/ensure-broker
 	@$(SLOWTEST) -tags stress -run '^TestFault' $(TESTFLAGS)
 
-# The cache of go test does not see the code that these tests build.
+# The cache of go test does not see the code that these two targets build.
+.PHONY: test-dist
+test-dist: PACKAGES = ./internal/test/dist
+test-dist: RACE =
+test-dist: ## try the command's archive and its Docker image
+	@scripts/ensure-broker
+	@$(SLOWTEST) -count=1 -parallel 8 $(TESTFLAGS)
+
 .PHONY: compat
 compat: PACKAGES = ./internal/test/compat
 compat: RACE =
@@ -147,10 +183,28 @@ ledger: ## account for each message on a real broker, in SEEDS scenarios (defaul
 
 .PHONY: lint
 lint: PACKAGES = $(addsuffix ...,$(dir $(shell find . -name go.mod)))
-lint: ## vet, lint and check the format
+lint: ## vet, lint, and check the format and the workflows
 	$(GO) vet work
 	$(GOLANGCI_LINT) run $(PACKAGES)
 	$(GOLANGCI_LINT) fmt --diff
+	$(GO) run github.com/rhysd/actionlint/cmd/actionlint@$(ACTIONLINT_VERSION)
+
+# The flags are those of scripts/dist, so that Go compiles only once. On 386, an int cannot hold the TTL of the upper levels.
+.PHONY: cross
+cross: PACKAGES = $(addsuffix /...,. ./cmd/ladder ./ladderotel ./ladderui ./ladderwatermill ./timer)
+cross: PURE = $(shell grep -ohE '^func (Test|Fuzz)\w+' encode*_test.go topology*_test.go ladder_test.go | cut -c 6- | paste -sd '|' -)
+cross: TEST386 = GOOS=linux GOARCH=386 $(GO) test -trimpath -exec "'$(CURDIR)/scripts/run-386'" $(BUILDARGS)
+cross: export CGO_ENABLED = 0
+cross: ## build the published modules for other systems, and test the encoder and the topology with 32 bits
+	GOOS=linux GOARCH=386 $(GO) build -trimpath $(PACKAGES)
+	GOOS=darwin GOARCH=arm64 $(GO) build -trimpath $(PACKAGES)
+	GOOS=windows GOARCH=amd64 $(GO) build -trimpath $(PACKAGES)
+	@$(TEST386) . -run '^($(PURE))$$' $(TESTFLAGS)
+	@$(TEST386) ./internal/entry ./internal/journal ./internal/table $(TESTFLAGS)
+
+.PHONY: dist
+dist: ## build the command for PLATFORMS, into archives in dist
+	@scripts/dist dist $(PLATFORMS)
 
 .PHONY: bench
 bench: ## measure beside other ladders, bare amqp091-go and River for an hour; writes docs/performance
@@ -172,7 +226,7 @@ soak: ## publish and consume through cut connections for SOAKTIME (default 5m), 
 
 .PHONY: golden
 golden: ## write missing golden files, and docs/explain.html anew
-	$(GO) test . ./ops ./ladderui -run TestGolden -update
+	$(GO) test . ./ops ./ladderui $(BUILDARGS) -run TestGolden -update
 
 .PHONY: fmt
 fmt: ## format the code

@@ -8,9 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestFaultCluster tests a partition and the loss of a node. It is one test, because the start of a
+// TestFaultControlOfACluster tests a partition and the loss of a node. It is one test, because the start of a
 // cluster is slow.
-func TestFaultCluster(t *testing.T) {
+func TestFaultControlOfACluster(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()

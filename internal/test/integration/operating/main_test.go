@@ -2,8 +2,9 @@
 // publishers and consumers are here if they need a site, which is a ladder with its operator: those
 // of pauses, entries, legacy ladders, small frames and lost echoes.
 //
-// Tests whose names begin with TestFault kill brokers or take a long time. `make test-faults` runs
-// them, and `make test-slow` all others. `make test` runs those that call brokertest.Quick.
+// Tests whose names begin with TestFault kill brokers or take a long time. `make test-faults` and
+// `make test-long` run them, and `make test-slow` all others. `make test` runs those that call
+// brokertest.Quick.
 package operating_test
 
 import (

@@ -1,8 +1,9 @@
 // Package publishing has the tests with a broker for declaring a ladder, for connections, and for
 // publishing through levels and holding queues.
 //
-// Tests whose names begin with TestFault kill brokers or take a long time. `make test-faults` runs
-// them, and `make test-slow` all others. `make test` runs those that call brokertest.Quick.
+// Tests whose names begin with TestFault kill brokers or take a long time. `make test-faults` and
+// `make test-long` run them, and `make test-slow` all others. `make test` runs those that call
+// brokertest.Quick.
 package publishing_test
 
 import (
