@@ -1,0 +1,31 @@
+name: gate
+
+on:
+  push:
+    branches: ["**"]
+  pull_request:
+
+permissions:
+  contents: read
+
+# A new commit ends the run of its pull request. Each push has its own group.
+concurrency:
+  group: gate-${{ github.event.pull_request.number || github.sha }}
+  cancel-in-progress: true
+
+jobs:
+  oldest:
+    name: demo quick
+    uses: ./.github/workflows/stages.yml
+    with:
+      stages: demo quick
+      rabbitmq: 3.10-management
+  rest:
+    name: ${{ matrix.stages }}
+    strategy:
+      fail-fast: false
+      matrix:
+        stages: [slow, faults, modules, dist compat, golden lint, race cross]
+    uses: ./.github/workflows/stages.yml
+    with:
+      stages: ${{ matrix.stages }}

@@ -1,0 +1,45 @@
+# The other workflows call this one. `.ci/run --help` lists the stages.
+name: stages
+
+on:
+  workflow_call:
+    inputs:
+      stages:
+        description: Names of stages, separated by spaces
+        type: string
+        required: true
+      rabbitmq:
+        description: A tag of the official image, with the management plugin
+        type: string
+        default: 4.3-management
+      postgresql:
+        description: A tag of the official image
+        type: string
+        default: "17"
+
+permissions:
+  contents: read
+
+jobs:
+  run:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          fetch-depth: 0 # make compat builds earlier commits
+          persist-credentials: false
+      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache: false # the stages run as root, whose caches are elsewhere
+      - name: .ci/run ${{ inputs.stages }}
+        env:
+          STAGES: ${{ inputs.stages }}
+          LADDER_BROKER_IMAGE: rabbitmq:${{ inputs.rabbitmq }}
+          LADDER_POSTGRES_IMAGE: postgres:${{ inputs.postgresql }}
+        # Root installs the tools that a stage lacks.
+        run: |
+          read -ra stages <<<"$STAGES"
+          sudo --preserve-env=GITHUB_ACTIONS,LADDER_BROKER_IMAGE,LADDER_POSTGRES_IMAGE env "PATH=$PATH" bash .ci/run "${stages[@]}"
