@@ -142,7 +142,7 @@ func TestMoveRetriesOfAnEntry(t *testing.T) {
 			if c.entries {
 				to.declareConsumers(queues...)
 			}
-			result, err := hasty(s.operator).Move(ctx, to.operator, nil)
+			result, err := s.afterStatistics(s.operator, 0, s.ladder.HoldingQueues()...).Move(ctx, to.operator, nil)
 			require.NoError(t, err)
 			require.Equal(t, ops.Result{Done: 2}, result)
 			for _, queue := range queues {
