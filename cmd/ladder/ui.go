@@ -16,7 +16,7 @@ import (
 
 type uiCommand struct {
 	Port     int    `help:"The port to listen on. Default: any free port."`
-	Listen   string `help:"The IP address to listen on." default:"127.0.0.1" placeholder:"IP"`
+	Listen   string `help:"The IP address to listen on. Default: 127.0.0.1." default:"127.0.0.1" placeholder:"IP"`
 	ReadOnly bool   `help:"Allow no changes."`
 }
 
