@@ -199,7 +199,7 @@ cross: ## build the published modules for other systems, and test the encoder an
 	GOOS=linux GOARCH=386 $(GO) build -trimpath $(PACKAGES)
 	GOOS=darwin GOARCH=arm64 $(GO) build -trimpath $(PACKAGES)
 	GOOS=windows GOARCH=amd64 $(GO) build -trimpath $(PACKAGES)
-	@$(TEST386) . -run '^($(PURE))$$' $(TESTFLAGS)
+	@$(TEST386) . -run '^($(or $(PURE),$(error found no tests of the encoder and the topology)))$$' $(TESTFLAGS)
 	@$(TEST386) ./internal/entry ./internal/journal ./internal/table $(TESTFLAGS)
 
 .PHONY: dist
