@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log"
 	"math/bits"
 	"time"
 
@@ -428,4 +429,61 @@ func ExampleCelery() {
 	fmt.Println(l.Level(5), l.DeliveryExchange(), key)
 	// Output:
 	// celery_delayed_5 celery_delayed_delivery #.tasks.high
+}
+
+// In an hour, the existing exchange events routes this message by the key order.expired. The
+// program need not run then. It needs a broker.
+func ExamplePublisherConfig_exchange() {
+	l, err := ladder.New(ladder.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	rabbit := &ladder.Connection{URLs: []string{"amqp://guest:guest@localhost:5672/"}}
+	events, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit, Exchange: "events"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	ctx := context.Background()
+	err = events.PublishDelayed(ctx, "order.expired", time.Hour, amqp.Publishing{Body: []byte("17")})
+	if err := errors.Join(err, events.Close(ctx)); err != nil {
+		log.Fatal(err)
+	}
+}
+
+// All customers share the queue webhooks. If one customer's server is down, only that customer's
+// messages wait. This example needs a broker.
+func ExampleConsumerConfig_key() {
+	l, err := ladder.New(ladder.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
+		Connection:     &ladder.Connection{URLs: []string{"amqp://guest:guest@localhost:5672/"}},
+		Queue:          "webhooks",
+		Key:            customerOf,
+		HandlerTimeout: 10 * time.Second, // for a server that hangs
+		MaxAge:         72 * time.Hour,   // for a server that never comes back
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	send := func(ctx context.Context, d *ladder.Delivery) error {
+		if err := postWebhook(ctx, customerOf(d), d.Body); err != nil {
+			return ladder.Unavailable(err)
+		}
+		return nil
+	}
+	if err := ladder.Run(context.Background(), consumer.With(send)); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func customerOf(d *ladder.Delivery) string {
+	return fmt.Sprint(d.Headers["customer"]) // text or number
+}
+
+// postWebhook stands for your HTTP request. It returns an error if the customer's server is down.
+func postWebhook(ctx context.Context, customer string, body []byte) error {
+	log.Printf("to %q: %q", customer, body)
+	return ctx.Err()
 }
