@@ -1,11 +1,11 @@
 package overview
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/pattern"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -38,7 +38,7 @@ func IsBound(destination string, report *ops.Report) bool {
 		case !d.ToExchange && destination == entry.RetryPrefix+d.Target:
 			return true
 		case isPattern(d):
-			return matchesTopic(d.Key, strings.Repeat("0.", len(report.Levels))+destination)
+			return pattern.Matches(d.Key, strings.Repeat("0.", len(report.Levels))+destination)
 		}
 		// Ladders in the formats of other libraries bind with keys such as "#.billing", which also
 		// match "sales.billing".
@@ -48,23 +48,6 @@ func IsBound(destination string, report *ops.Report) bool {
 
 func isPattern(d ops.Destination) bool {
 	return d.Destination == "" || strings.ContainsAny(d.Destination, "*#")
-}
-
-// matchesTopic reports whether a binding key matches a routing key, as in a topic exchange.
-func matchesTopic(bindingKey, routingKey string) bool {
-	var pattern strings.Builder
-	for word := range strings.SplitSeq(bindingKey, ".") {
-		switch word {
-		case "#":
-			pattern.WriteString(`(\.[^.]*)*`)
-		case "*":
-			pattern.WriteString(`\.[^.]*`)
-		default:
-			pattern.WriteString(regexp.QuoteMeta("." + word))
-		}
-	}
-	matched, err := regexp.MatchString("^"+pattern.String()+"$", "."+routingKey)
-	return matched || err != nil
 }
 
 // BoundDestinations returns the bound destinations, sorted. It omits wildcard patterns and the
