@@ -192,6 +192,7 @@ linters:
           allow: [
             github.com/rabbitladder/ladder/internal/inside$,
             github.com/rabbitladder/ladder/internal/management$,
+            github.com/rabbitladder/ladder/internal/optional$,
             github.com/rabbitladder/ladder/internal/overview$,
             github.com/rabbitladder/ladder/internal/relay$,
             github.com/rabbitladder/ladder/internal/text/,

@@ -217,10 +217,3 @@ func (h *handler) backlogStats(ctx context.Context, report *ops.Report, p period
 		return overview.ReadStats(ctx, h.Operator, report, p.Length)
 	})
 }
-
-func orZero(n *int64) int64 {
-	if n == nil {
-		return 0
-	}
-	return *n
-}

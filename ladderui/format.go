@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 )
@@ -21,7 +22,7 @@ var templateFuncs = template.FuncMap{
 	"when":     func(t time.Time) string { return commandline.FromNow(time.Until(t)) },
 	"past":     func(t time.Time) bool { return t.Before(time.Now()) },
 	"rate":     humanize.Rate,
-	"positive": func(n *int64) bool { return orZero(n) > 0 },
+	"positive": func(n *int64) bool { return optional.OrZero(n) > 0 },
 	"utc":      formatUTC,
 	"short":    formatShortTime,
 	"plain":    errorText,

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/inside"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -70,7 +71,7 @@ func watchedCounts(report *ops.Report) []watchedCount {
 		{"stuck", "Messages are stuck.", min(report.Stuck, 1)},
 		{"silent", "Queues have stopped answering.", int64(len(report.Uncounted))},
 		{"failed", "More messages have failed.", failed},
-		{"parked", "More messages are parked.", orZero(report.Parking.Ready)},
+		{"parked", "More messages are parked.", optional.OrZero(report.Parking.Ready)},
 		{"paused", "A queue was paused.", paused},
 		{"resumed", "A pause has ended.", -paused},
 	}

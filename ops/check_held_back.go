@@ -8,6 +8,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
@@ -39,7 +40,7 @@ func backlogNotes(l *ladder.Ladder, s *snapshot.Snapshot) (notes []string) {
 	return notes
 }
 
-func hasMessages(q management.Queue) bool { return snapshot.OrZero(q.Messages) > 0 }
+func hasMessages(q management.Queue) bool { return optional.OrZero(q.Messages) > 0 }
 
 func describeHoldRisks(l *ladder.Ladder, s *snapshot.Snapshot, q management.Queue) string {
 	if _, paused := s.Consumers.Paused[entry.Of(l.String(), q.Name)]; paused || q.Type == "stream" {
@@ -48,6 +49,6 @@ func describeHoldRisks(l *ladder.Ladder, s *snapshot.Snapshot, q management.Queu
 	// A consumer stays subscribed if it knows that its queue expires. Otherwise it subscribes for
 	// each probe, at least once an hour.
 	expires, _ := snapshot.Integer(s.Setting(q, "expires"))
-	staysSubscribed := q.Arguments["x-expires"] != nil && snapshot.OrZero(q.Consumers) > 0
+	staysSubscribed := q.Arguments["x-expires"] != nil && optional.OrZero(q.Consumers) > 0
 	return describeLimits(s, q, "an outage", !staysSubscribed && expires <= time.Hour.Milliseconds())
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
@@ -65,7 +66,7 @@ func describePause(p snapshot.Pause, now time.Time) string {
 func describePausedQueue(q management.Queue) string {
 	waiting := "Its number of messages is unknown"
 	if q.Ready != nil {
-		waiting = describeCount(*q.Ready + snapshot.OrZero(q.Unacknowledged))
+		waiting = describeCount(*q.Ready + optional.OrZero(q.Unacknowledged))
 	}
 	const why = " A consumer needs up to 20 seconds to notice a pause, and then finishes its messages. Consumers that use another library ignore a pause."
 	switch {

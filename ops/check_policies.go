@@ -7,6 +7,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 	"github.com/rabbitladder/ladder/ops/internal/topic"
@@ -203,11 +204,11 @@ func (l lengthLimit) rejectsBursts(s *snapshot.Snapshot, q management.Queue, val
 // messageCount returns the length of q according to AMQP or the management API, whichever is
 // higher. AMQP's count is more recent, but only the API counts messages in all states.
 func messageCount(s *snapshot.Snapshot, q management.Queue) int64 {
-	return max(s.Depths.Ready[q.Name]+q.Held(), snapshot.OrZero(q.Messages))
+	return max(s.Depths.Ready[q.Name]+q.Held(), optional.OrZero(q.Messages))
 }
 
 func byteCount(_ *snapshot.Snapshot, q management.Queue) int64 {
-	return snapshot.OrZero(q.ReadyBytes) + snapshot.OrZero(q.DeadLetteringBytes)
+	return optional.OrZero(q.ReadyBytes) + optional.OrZero(q.DeadLetteringBytes)
 }
 
 var ignoredKeyRules = []policyRule{{roleLevel, nil, Warning, PolicyDeadLetter, "This has no effect on them, because a queue's own arguments win."}}

@@ -23,6 +23,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/redact"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
@@ -110,16 +111,9 @@ func (f *ladderFlags) ladder() (*ladder.Ladder, error) {
 		return nil, fmt.Errorf("%w: --levels %d: must be positive", errUsage, *f.Levels)
 	}
 	return ladder.New(ladder.Config{
-		Format: ladder.Format(f.Format), Name: valueOrZero(f.Name), Unit: time.Duration(valueOrZero(f.Unit)), Levels: valueOrZero(f.Levels),
-		QueueType: ladder.QueueType(valueOrZero(f.QueueType)), Journal: f.Journal,
+		Format: ladder.Format(f.Format), Name: optional.OrZero(f.Name), Unit: time.Duration(optional.OrZero(f.Unit)), Levels: optional.OrZero(f.Levels),
+		QueueType: ladder.QueueType(optional.OrZero(f.QueueType)), Journal: f.Journal,
 	})
-}
-
-func valueOrZero[T any](flag *T) (value T) {
-	if flag != nil {
-		value = *flag
-	}
-	return value
 }
 
 // tlsConfig loads --ca, --cert and --key. Without them, the configuration is nil.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
@@ -48,7 +49,7 @@ func readGroups(ctx context.Context, o *ops.Operator, r *ops.Report, queues []op
 
 // parkingQueueOf describes the parking queue for readGroups.
 func parkingQueueOf(r *ops.Report) []ops.FailedQueue {
-	return []ops.FailedQueue{{Queue: r.Parking.Queue, Ready: valueOrZero(r.Parking.Ready), Unacknowledged: r.Parking.Unacknowledged, Limited: r.Parking.Limited}}
+	return []ops.FailedQueue{{Queue: r.Parking.Queue, Ready: optional.OrZero(r.Parking.Ready), Unacknowledged: r.Parking.Unacknowledged, Limited: r.Parking.Limited}}
 }
 
 // nonEmptyFailedQueues returns the failed queues with messages, the fullest first. If only is set,

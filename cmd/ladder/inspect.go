@@ -15,6 +15,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
@@ -174,7 +175,7 @@ func joinDestinations(bindings []ops.Destination) string {
 // printLevels prints the levels that may have messages, are missing, or have the wrong TTL.
 func printLevels(out io.Writer, r *ops.Report) error {
 	levels := slices.DeleteFunc(slices.Clone(r.Levels), func(l ops.Level) bool {
-		return l.Exists && l.Ready != nil && *l.Ready+l.Unacknowledged+valueOrZero(l.DeadLettering) == 0 && (l.TTL == nil || *l.TTL == l.Wait)
+		return l.Exists && l.Ready != nil && *l.Ready+l.Unacknowledged+optional.OrZero(l.DeadLettering) == 0 && (l.TTL == nil || *l.TTL == l.Wait)
 	})
 	if len(levels) == 0 || hasFinding(r.Findings, ops.LadderMissing) {
 		return nil
@@ -223,7 +224,7 @@ func printEntryQueues(out io.Writer, r *ops.Report) error {
 // printWaiting prints the totals of waiting and parked messages. Before that it lists any holding
 // queues, in which messages wait for their whole delay on RabbitMQ 4.4.
 func printWaiting(out io.Writer, r *ops.Report) error {
-	holding := slices.DeleteFunc(slices.Clone(r.Holding), func(q ops.HoldingQueue) bool { return q.Messages != nil && *q.Messages+valueOrZero(q.Ready) == 0 })
+	holding := slices.DeleteFunc(slices.Clone(r.Holding), func(q ops.HoldingQueue) bool { return q.Messages != nil && *q.Messages+optional.OrZero(q.Ready) == 0 })
 	if len(holding) > 0 {
 		fmt.Fprintln(out)
 		t := newTable(out, "  ", column{title: "holding queue"}, column{title: "messages", isNumber: true}, column{title: "delayed", isNumber: true},

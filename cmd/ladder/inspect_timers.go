@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
@@ -121,7 +122,7 @@ func (f *ladderFlags) parkedSchedules(ctx context.Context, r *ops.Report, timers
 	hasPatterns := slices.ContainsFunc(r.Destinations, func(d ops.Destination) bool {
 		return d.Destination == "" || strings.ContainsAny(d.Destination, "*#")
 	})
-	if valueOrZero(r.Parking.Ready) == 0 || r.Destinations == nil || hasPatterns || timers == nil || timers.Status == nil {
+	if optional.OrZero(r.Parking.Ready) == 0 || r.Destinations == nil || hasPatterns || timers == nil || timers.Status == nil {
 		return all
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(f.Timeout, timersCheckTimeout))

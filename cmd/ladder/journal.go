@@ -14,6 +14,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -80,7 +81,7 @@ func (r journalRequest) read(ctx context.Context, flags *ladderFlags, parsed *ko
 		debug.SetGCPercent(25)
 	}
 	j, err := o.JournalReader(since).Read(ctx)
-	view := journalView{Journal: j, query: ops.Query{Queue: valueOrZero(r.queue), MessageIDs: r.filters.MessageID, Filters: filter.conditions}, limit: limit}
+	view := journalView{Journal: j, query: ops.Query{Queue: optional.OrZero(r.queue), MessageIDs: r.filters.MessageID, Filters: filter.conditions}, limit: limit}
 	if err == nil && r.queue != nil && len(notedQueues(j, ops.Query{Queue: *r.queue})) == 0 {
 		if !since.IsZero() {
 			j = nil // the queue can have earlier notes

@@ -12,6 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/optional"
 )
 
 type publishCommand struct {
@@ -81,7 +82,7 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	ctx, cancel := flags.withTimeout(ctx)
 	defer cancel()
 	due := time.Now().Add(time.Duration(c.Delay))
-	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: connection, Passive: !c.Declare, Exchange: valueOrZero(c.Exchange)})
+	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: connection, Passive: !c.Declare, Exchange: optional.OrZero(c.Exchange)})
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/sheet"
@@ -144,7 +145,7 @@ Examples:
 }
 
 func (c *retriesCountCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
-	period := time.Duration(valueOrZero(c.Per))
+	period := time.Duration(optional.OrZero(c.Per))
 	if c.Per != nil && period < time.Minute {
 		return fmt.Errorf("%w: --per %s: must be at least 1m", errUsage, c.Per)
 	}

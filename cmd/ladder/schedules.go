@@ -15,6 +15,7 @@ import (
 	"github.com/alecthomas/kong"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
@@ -68,7 +69,7 @@ func (c *timersSchedulesCommand) Run(ctx context.Context, flags *ladderFlags, pa
 		return err
 	}
 	var overdue, unreadable bool
-	options := timer.ListOptions{Prefix: c.Prefix, Contains: valueOrZero(c.Search), Stopped: c.Stopped}
+	options := timer.ListOptions{Prefix: c.Prefix, Contains: optional.OrZero(c.Search), Stopped: c.Stopped}
 	err = pagedList[timer.ScheduleEntry, listedSchedule]{
 		pluralNoun: "schedules", destination: c.Destination, options: options, limit: limit,
 		fetchPage: (*timer.Timers).Schedules,
@@ -318,7 +319,7 @@ func (c *timersExplainCommand) explain() (e explainedSchedule, err error) {
 	case c.Most < 1 || c.Most > 1000:
 		return e, fmt.Errorf("--most %d: must be from 1 to 1000", c.Most)
 	}
-	schedule := timer.Recurring{Cron: c.Cron[0], Zone: valueOrZero(c.Zone)}
+	schedule := timer.Recurring{Cron: c.Cron[0], Zone: optional.OrZero(c.Zone)}
 	runs, err := schedule.NextRuns(time.Now(), c.Most)
 	if err != nil {
 		return e, err

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
@@ -39,7 +40,7 @@ Examples:
 }
 
 func (c *statusCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
-	only := valueOrZero(c.Queue)
+	only := optional.OrZero(c.Queue)
 	if c.Queue != nil && strings.TrimSpace(only) == "" {
 		return fmt.Errorf("%w: the queue %q: must not be empty or only white space", errUsage, only)
 	}
@@ -184,7 +185,7 @@ func (s *status) undecidedProblems() (all []ops.Finding) {
 			Remedy: "See `ladder failed list`. Repair the cause, then replay or drop them.",
 		})
 	}
-	if parked := valueOrZero(s.totals.Parked); parked > 0 && only == "" {
+	if parked := optional.OrZero(s.totals.Parked); parked > 0 && only == "" {
 		problem := "The parking queue has " + humanize.Count(int(parked), "message") + "."
 		if groups := s.groups.byQueue[s.Parking.Queue]; len(groups) > 0 {
 			problem += fmt.Sprintf(" The largest group is for %s. %s", groups[0].Label, overview.BindingHint(groups[0].Label, s.Report))

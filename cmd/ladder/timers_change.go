@@ -10,6 +10,7 @@ import (
 	"github.com/alecthomas/kong"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/timer"
 )
@@ -279,7 +280,7 @@ func (c *timersMoveCommand) Run(ctx context.Context, flags *ladderFlags, stdio s
 const resendHint = `Use "ladder timers resend" to try again now, or "ladder timers schedule" for a new time.`
 
 func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, stdio streams) error {
-	by := time.Duration(valueOrZero(c.By))
+	by := time.Duration(optional.OrZero(c.By))
 	if by == 0 {
 		return fmt.Errorf("%w: --prefix needs --by with a duration other than 0, such as 3h or -3h", errUsage)
 	}
@@ -332,7 +333,7 @@ func (c *timersResendCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 	}
 	var n int
 	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) (err error) {
-		n, err = timers.Resend(ctx, db, c.Destination, valueOrZero(c.Prefix))
+		n, err = timers.Resend(ctx, db, c.Destination, optional.OrZero(c.Prefix))
 		return err
 	})
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/alecthomas/kong"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/timer"
@@ -75,7 +76,7 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	}
 	var zones []string      // the zones of the listed times, such as CET and CEST
 	var unsendable []string // the destinations that have unsendable timers
-	options := timer.ListOptions{Prefix: c.Prefix, Contains: valueOrZero(c.Search), Unsendable: c.Unsendable}
+	options := timer.ListOptions{Prefix: c.Prefix, Contains: optional.OrZero(c.Search), Unsendable: c.Unsendable}
 	list := pagedList[timer.Entry, listedTimer]{
 		pluralNoun: "timers", destination: c.Destination, options: options, limit: limit,
 		fetchPage: (*timer.Timers).List,
@@ -181,7 +182,7 @@ func (c *timersListCommand) filter() (filter timer.Filter, err error) {
 	if err := (filterFlags{Since: c.Since, Until: c.Until}).check(); err != nil {
 		return filter, err
 	}
-	filter = timer.Filter{Destination: c.Destination, Prefix: c.Prefix, Contains: valueOrZero(c.Search), Unsendable: c.Unsendable}
+	filter = timer.Filter{Destination: c.Destination, Prefix: c.Prefix, Contains: optional.OrZero(c.Search), Unsendable: c.Unsendable}
 	filter.Since, filter.Until, err = commandline.ParseComingPeriod(strings.Join(c.Since, ""), strings.Join(c.Until, ""), time.Local, time.Now())
 	if err != nil {
 		return filter, fmt.Errorf("%w: --%w", errUsage, err)

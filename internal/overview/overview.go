@@ -3,12 +3,12 @@
 package overview
 
 import (
-	"cmp"
 	"math"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -40,7 +40,7 @@ func New(report *ops.Report, d *Journal, stats map[string]ops.Backlog, onlyQueue
 	slices.SortStableFunc(o.Queues, func(a, b Queue) int { return slices.Compare(b.urgency(), a.urgency()) })
 	var ready int64
 	for _, q := range o.Queues {
-		ready += orZero(q.Ready)
+		ready += optional.OrZero(q.Ready)
 		o.HeldKeys += q.HeldKeys
 		if q.Busy.Waiting > 0 {
 			o.Busy = append(o.Busy, DescribeBusyKeys(q.Queue, q.Busy, 3))
@@ -86,7 +86,7 @@ func (o *Overview) Undecided() string {
 
 // IsHealthy reports whether nothing needs attention, apart from the report's findings.
 func (o *Overview) IsHealthy() bool {
-	return len(o.Troubled())+o.HeldKeys == 0 && o.Waiting.StuckWarning == "" && orZero(o.Failed)+orZero(o.Parked) == 0
+	return len(o.Troubled())+o.HeldKeys == 0 && o.Waiting.StuckWarning == "" && optional.OrZero(o.Failed)+optional.OrZero(o.Parked) == 0
 }
 
 // Trend describes whether the total of ready messages is rising or falling.
@@ -94,11 +94,11 @@ func (o *Overview) Trend() string {
 	switch {
 	case !o.HasStats:
 		return "due, and in their queues"
-	case orZero(o.Ready) < backlogThreshold && o.HeldKeys > 0:
+	case optional.OrZero(o.Ready) < backlogThreshold && o.HeldKeys > 0:
 		return "not counting held keys"
-	case orZero(o.Ready) < backlogThreshold && len(o.Busy) > 0:
+	case optional.OrZero(o.Ready) < backlogThreshold && len(o.Busy) > 0:
 		return "not counting busy keys"
-	case orZero(o.Ready) < backlogThreshold:
+	case optional.OrZero(o.Ready) < backlogThreshold:
 		return "no backlog"
 	case o.Growth > 0:
 		return "rising, " + humanize.Rate(o.Growth) + " a second"
@@ -128,5 +128,3 @@ func CountParked(report *ops.Report) *int64 {
 	}
 	return new(*report.Parking.Ready + report.Parking.Unacknowledged)
 }
-
-func orZero(n *int64) int64 { return *cmp.Or(n, new(int64)) }

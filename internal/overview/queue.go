@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -52,7 +53,9 @@ func ReadStats(ctx context.Context, o *ops.Operator, report *ops.Report, age tim
 	return o.Backlogs(ctx, age, names...)
 }
 
-func length(q ops.ConsumerQueue) int64 { return orZero(q.Ready) + orZero(q.Unacknowledged) }
+func length(q ops.ConsumerQueue) int64 {
+	return optional.OrZero(q.Ready) + optional.OrZero(q.Unacknowledged)
+}
 
 func newQueues(report *ops.Report, d *Journal, stats map[string]ops.Backlog) (all []Queue) {
 	failed := map[string]*int64{}
@@ -91,9 +94,9 @@ type State struct{ Name, Class, Detail string }
 // State returns the queue's state.
 func (q Queue) State() State {
 	switch {
-	case q.Paused && orZero(q.Consumers) > 0:
+	case q.Paused && optional.OrZero(q.Consumers) > 0:
 		return State{"paused", "warn", "but " + humanize.Count(int(*q.Consumers), "consumer") + " still at work"}
-	case q.Paused && orZero(q.Unacknowledged) > 0:
+	case q.Paused && optional.OrZero(q.Unacknowledged) > 0:
 		return State{"paused", "warn", "finishing " + humanize.Count(int(*q.Unacknowledged), "message")}
 	case q.Paused:
 		return State{"paused", "warn", ""}
@@ -136,7 +139,7 @@ func (q Queue) Trouble() Trouble {
 		return HoldingBack
 	// With a low rate limit, consumers unsubscribe between messages. So a queue counts as running
 	// whenever messages are leaving it, even if it has no consumer right now.
-	case orZero(q.Ready) > 0 && q.Consumers != nil && *q.Consumers == 0 && !q.isAcknowledging():
+	case optional.OrZero(q.Ready) > 0 && q.Consumers != nil && *q.Consumers == 0 && !q.isAcknowledging():
 		return NoConsumer
 	case q.isStalled():
 		return Stalled
@@ -144,7 +147,7 @@ func (q Queue) Trouble() Trouble {
 		return FallingBehind
 	case !q.DrainedAt().IsZero():
 		return CatchingUp
-	case q.HasBacklog() || q.Stats == nil && orZero(q.Ready) >= backlogThreshold:
+	case q.HasBacklog() || q.Stats == nil && optional.OrZero(q.Ready) >= backlogThreshold:
 		return Backlog
 	}
 	return ""
@@ -199,17 +202,17 @@ func DescribeBusyKeys(queue string, b ops.BusyKeys, limit int) string {
 func (q Queue) urgency() []int64 {
 	switch {
 	case q.StandsStill():
-		return []int64{5, orZero(q.Ready)}
+		return []int64{5, optional.OrZero(q.Ready)}
 	case q.Trouble() == CatchingUp:
-		return []int64{2, orZero(q.Ready)}
+		return []int64{2, optional.OrZero(q.Ready)}
 	case q.Paused || q.Trouble() != "":
-		return []int64{4, orZero(q.Ready)}
+		return []int64{4, optional.OrZero(q.Ready)}
 	case q.HeldKeys > 0:
 		return []int64{3}
 	case q.Busy.Waiting > 0:
 		return []int64{2, int64(q.Busy.Waiting)}
-	case q.Retrying > 0 || orZero(q.Failed) > 0:
-		return []int64{1, int64(q.Retrying) + orZero(q.Failed)}
+	case q.Retrying > 0 || optional.OrZero(q.Failed) > 0:
+		return []int64{1, int64(q.Retrying) + optional.OrZero(q.Failed)}
 	}
 	return nil
 }
@@ -217,7 +220,7 @@ func (q Queue) urgency() []int64 {
 // HasBacklog reports whether so many messages are ready that their trend matters. Less than five
 // seconds of work is only a burst.
 func (q Queue) HasBacklog() bool {
-	return q.Stats != nil && float64(orZero(q.Ready)) >= max(backlogThreshold, 5*q.Stats.Out)
+	return q.Stats != nil && float64(optional.OrZero(q.Ready)) >= max(backlogThreshold, 5*q.Stats.Out)
 }
 
 // IsGrowing reports whether the queue has a backlog that grows.

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -24,7 +25,7 @@ func NewWaiting(report *ops.Report) Waiting {
 	longest, dated := timeUntilLastHeldDue(report)
 	w := Waiting{Messages: report.Waiting, StuckMessages: report.Stuck, HeldDueWithin: longest, Siblings: report.Siblings, StuckWarning: stuckWarning(report)}
 	for _, l := range report.Levels {
-		if orZero(l.Ready) > 0 {
+		if optional.OrZero(l.Ready) > 0 {
 			longest = max(longest, 2*l.Wait-report.Levels[0].Wait)
 		}
 	}
@@ -43,7 +44,7 @@ func stuckWarning(report *ops.Report) string {
 	for _, l := range report.Levels {
 		stuck += l.Stuck
 		if l.Stuck == 0 && l.MinDeadLettering >= blockedThreshold { // a shorter backlog is in report.Unseen
-			due += orZero(l.DeadLettering)
+			due += optional.OrZero(l.DeadLettering)
 		}
 	}
 	for _, q := range report.Holding {

@@ -14,6 +14,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
@@ -40,7 +41,9 @@ func (s *Snapshot) queuesWithDeadLetters(l *ladder.Ladder) []string {
 	for _, e := range s.NonEmptyEntries() {
 		names = append(names, e.Queue())
 	}
-	return slices.DeleteFunc(names, func(name string) bool { return OrZero(s.Queue[name].DeadLettering) == 0 || s.IsUnavailable(name) })
+	return slices.DeleteFunc(names, func(name string) bool {
+		return optional.OrZero(s.Queue[name].DeadLettering) == 0 || s.IsUnavailable(name)
+	})
 }
 
 func readLevelHistories(ctx context.Context, client *broker.Client, s *Snapshot) error {
@@ -104,7 +107,7 @@ func (s *Snapshot) needsSamples(q management.Queue, targetRefuses bool) bool {
 	default:
 		// In a holding queue, messages wait for their whole delay. Its past lengths count those
 		// messages together with dead letters, so only a new measurement shows what is stuck.
-		busy := OrZero(q.Ready) > 0 || q.NextDelayed != nil && *q.NextDelayed <= s.At.UnixMilli()
+		busy := optional.OrZero(q.Ready) > 0 || q.NextDelayed != nil && *q.NextDelayed <= s.At.UnixMilli()
 		return slices.Contains(s.Holding.Queues, q.Name) && (many || targetRefuses || !busy)
 	}
 }
@@ -162,7 +165,7 @@ func sampleDeadLetters(ctx context.Context, client *broker.Client, s *Snapshot) 
 type deadLetterSample struct{ count, bytes, queueLength, nextDue int64 }
 
 func sampleOf(q management.Queue) deadLetterSample {
-	return deadLetterSample{OrZero(q.DeadLettering), OrZero(q.DeadLetteringBytes), OrZero(q.Messages), OrZero(q.NextDelayed)}
+	return deadLetterSample{optional.OrZero(q.DeadLettering), optional.OrZero(q.DeadLetteringBytes), optional.OrZero(q.Messages), optional.OrZero(q.NextDelayed)}
 }
 
 // classifySamples records a queue as Stuck or MaybeStuck if its dead letters did not drain. A queue
@@ -202,7 +205,7 @@ func (s *Snapshot) StuckDeadLetters(l *ladder.Ladder, c Cause) (stuck map[string
 	maps.Copy(stuck, s.DeadLetters.Stuck)
 	for _, name := range slices.Concat(broker.LevelsOf(l), s.Holding.Queues) {
 		q, h := s.Queue[name], s.DeadLetters.History[name]
-		switch n := OrZero(q.DeadLettering); {
+		switch n := optional.OrZero(q.DeadLettering); {
 		case n == 0 || s.IsUnavailable(name): // the statistics of an unavailable queue are stale
 		case slices.Contains(s.DeadLetters.NodesWithoutWorkers, q.Leader):
 			stuck[name] = n

@@ -12,6 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
@@ -129,7 +130,7 @@ func findAbandoned(
 ) (map[string]bool, error) {
 	abandoned, bound := map[string]bool{}, isBoundFunc(client.Ladder.String(), bindings)
 	for _, q := range queues {
-		if bound(q.Name) || OrZero(q.Consumers) > 0 {
+		if bound(q.Name) || optional.OrZero(q.Consumers) > 0 {
 			continue // the queue is in use
 		}
 		// Other software also names queues "*.failed". We recognize our queues by x-delivery-limit.
@@ -171,13 +172,15 @@ func (s *Snapshot) selectFailedQueuesToCount() (unknown, fullest []string) {
 			fullest = append(fullest, q.Queue)
 		}
 	}
-	slices.SortStableFunc(fullest, func(a, b string) int { return cmp.Compare(OrZero(s.Queue[b].Messages), OrZero(s.Queue[a].Messages)) })
+	slices.SortStableFunc(fullest, func(a, b string) int {
+		return cmp.Compare(optional.OrZero(s.Queue[b].Messages), optional.OrZero(s.Queue[a].Messages))
+	})
 	return unknown, fullest[:min(len(fullest), maxRecountedQueues)]
 }
 
 func (s *Snapshot) updateFailedCounts() {
 	for i, q := range s.Failed.Queues {
 		ready, _ := s.Depth(q.Queue)
-		s.Failed.Queues[i].Ready, s.Failed.Queues[i].Unacknowledged = OrZero(ready), s.BeingRead(q.Queue)
+		s.Failed.Queues[i].Ready, s.Failed.Queues[i].Unacknowledged = optional.OrZero(ready), s.BeingRead(q.Queue)
 	}
 }

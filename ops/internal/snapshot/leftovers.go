@@ -12,6 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
@@ -109,7 +110,7 @@ func (s *Snapshot) leftoverFailedQueues(l *ladder.Ladder, failed map[string]mana
 }
 
 func isIdle(q management.Queue) bool {
-	return OrZero(q.Messages)+q.Held()+OrZero(q.Consumers) == 0 && (q.State == "" || q.State == "running" || q.State == "idle")
+	return optional.OrZero(q.Messages)+q.Held()+optional.OrZero(q.Consumers) == 0 && (q.State == "" || q.State == "running" || q.State == "idle")
 }
 
 // listEntryObjects returns every entry that still has its queue or one of its exchanges. It omits

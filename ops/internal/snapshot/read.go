@@ -12,6 +12,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
@@ -108,7 +109,7 @@ func ReadSummary(ctx context.Context, client *broker.Client, s *Snapshot) (stuck
 		return nil, err
 	}
 	for _, q := range s.Ladders.listed {
-		if q.Held()+OrZero(q.Delayed) > 0 && strings.HasPrefix(q.Name, client.Ladder.String()+".level-") || slices.Contains(s.Holding.Queues, q.Name) {
+		if q.Held()+optional.OrZero(q.Delayed) > 0 && strings.HasPrefix(q.Name, client.Ladder.String()+".level-") || slices.Contains(s.Holding.Queues, q.Name) {
 			s.Queue[q.Name] = q
 		}
 	}

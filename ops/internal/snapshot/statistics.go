@@ -6,6 +6,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
@@ -61,8 +62,8 @@ func (s *Snapshot) reportMissingStatistics() {
 func (s *Snapshot) Unacknowledged(queue string) int64 {
 	q := s.Queue[queue]
 	ready, _ := s.Depth(queue)
-	back := max(0, OrZero(ready)-OrZero(q.Ready))
-	return max(0, OrZero(q.Unacknowledged)+OrZero(q.Delayed)-back)
+	back := max(0, optional.OrZero(ready)-optional.OrZero(q.Ready))
+	return max(0, optional.OrZero(q.Unacknowledged)+optional.OrZero(q.Delayed)-back)
 }
 
 // BeingRead is like [Snapshot.Unacknowledged], but for a failed queue or a parking queue. While an
@@ -73,20 +74,12 @@ func (s *Snapshot) BeingRead(queue string) int64 {
 	if !slices.Contains(s.Depths.WithConsumers, queue) {
 		return s.Unacknowledged(queue)
 	}
-	return max(s.Unacknowledged(queue), OrZero(s.Queue[queue].Messages)-s.Depths.Ready[queue])
+	return max(s.Unacknowledged(queue), optional.OrZero(s.Queue[queue].Messages)-s.Depths.Ready[queue])
 }
 
 // CountUnreadable returns how many of a queue's messages are unacknowledged, being dead-lettered,
 // or in a delayed retry.
 func (s *Snapshot) CountUnreadable(q management.Queue) (int64, error) {
 	q = s.withTotals(q)
-	return q.Held() + OrZero(q.Delayed), nil
-}
-
-// OrZero returns *n, or 0 if n is nil.
-func OrZero(n *int64) int64 {
-	if n == nil {
-		return 0
-	}
-	return *n
+	return q.Held() + optional.OrZero(q.Delayed), nil
 }
