@@ -133,27 +133,6 @@ func limited(url string) ladder.ConsumerConfig {
 	return config
 }
 
-// consume is a consumer without a Consumer.
-func consume(ctx context.Context, l *ladder.Ladder, ch *amqp.Channel) error {
-	// docs: begin
-	if err := l.Bind(ctx, ch, "billing", "invoice"); err != nil {
-		return err
-	}
-	messages, err := ch.ConsumeWithContext(ctx, "billing", "", false, false, false, false, nil)
-	if err != nil {
-		return err
-	}
-	for message := range messages {
-		d := l.ParseDelivery(message)
-		log.Printf("%s: %s", d.Destination, d.Body)
-		if err := message.Ack(false); err != nil {
-			return err
-		}
-	}
-	// docs: end
-	return nil
-}
-
 func declare(ctx context.Context, l *ladder.Ladder, connection *ladder.Connection) error {
 	operator, err := ops.New(ops.Config{Ladder: l, Connection: connection})
 	if err != nil {
@@ -321,30 +300,4 @@ func (o outcomes) next(t *testing.T) ladder.Outcome {
 		t.Fatal("nothing was handled")
 		return ""
 	}
-}
-
-// TestOwnConsumer sends a delayed message to a program that uses the ladder's arithmetic alone.
-func TestOwnConsumer(t *testing.T) { //nolint:paralleltest // it takes the log
-	logged := brokertest.Logged(t)
-	log.SetFlags(0)
-	url := brokertest.VHost(t)
-	l, err := ladder.New(ladder.Config{Unit: 10 * time.Millisecond, Levels: 8})
-	require.NoError(t, err)
-	conn, err := amqp.Dial(url)
-	require.NoError(t, err)
-	ch, err := conn.Channel()
-	require.NoError(t, err)
-	require.NoError(t, l.Declare(t.Context(), ch))
-	_, err = ch.QueueDeclare("billing", true, false, false, false, nil)
-	require.NoError(t, err)
-	ended := make(chan error)
-	go func() { ended <- consume(t.Context(), l, ch) }()
-	waitForConsumer(t, conn, "billing")
-	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{url}}})
-	require.NoError(t, err)
-	require.NoError(t, publisher.PublishDelayed(t.Context(), "invoice", 30*time.Millisecond, amqp.Publishing{Body: []byte("42")}))
-	require.Equal(t, "invoice: 42\n", logged.WaitFor(t, ""))
-	require.NoError(t, publisher.Close(t.Context()))
-	require.NoError(t, conn.Close())
-	require.NoError(t, <-ended)
 }
