@@ -343,7 +343,7 @@ linters:
     # The presets stay off: they would drop findings such as missing comments on exported identifiers.
     rules:
       # The shortest programs end here, with nobody to tell.
-      - path: (examples/(retry|service|watermill)/|example_retry_test.go)
+      - path: examples/(retry|service|watermill)/
         linters: [errcheck]
         text: Close
       # Watermill's Close takes no context.

@@ -17,13 +17,14 @@
 //	rabbit := &ladder.Connection{URLs: []string{"amqp://guest:guest@localhost:5672/"}}
 //
 //	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
-//	err = publisher.PublishDelayed(ctx, "welcome", 5*time.Second, amqp.Publishing{Body: body})
+//	err = publisher.PublishDelayed(ctx, "order.reminder", 5*time.Second, message)
 //
-//	config := ladder.ConsumerConfig{Connection: rabbit, Queue: "mailer", Destinations: []string{"welcome"}}
-//	consumer, err := ladder.NewConsumer(l, config)
+//	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
+//		Connection: rabbit, Queue: "mailer", Destinations: []string{"order.reminder"},
+//	})
 //	err = consumer.Run(ctx, handler)
 //
-// The package example is a whole program. It adds retries to an existing queue.
+// The package example is this code as a whole program.
 //
 // When [Publisher.PublishDelayed] returns nil, the broker has confirmed the message. It is then
 // delivered at least once and never early. After an error, [SafeToRetry] reports whether the
@@ -42,7 +43,7 @@
 //
 // # How a message waits
 //
-// A ladder has one queue, or level, for each power of two: queue k holds a message for 2^k units.
+// A ladder has one queue, or level, for each power of two: queue k keeps a message for 2^k units.
 // The delay is written in binary at the front of the routing key, and RabbitMQ passes the message
 // through the queues whose bit is 1. With six levels, the key for a delay of 42 seconds and the
 // destination email.delivery is
@@ -69,9 +70,10 @@
 //
 // # More
 //
-// A [Mux] has a handler for each destination. Programs with their own consumer use [Ladder.Bind]
-// and [Ladder.ParseDelivery]. [NServiceBusV2] and [Celery] return the ladders that NServiceBus and
-// Celery use, so that Go programs can share them.
+// A [Mux] has a handler for each destination. Programs with their own consuming loop use
+// [Ladder.Declare], [Ladder.Bind] and [Ladder.ParseDelivery], as docs/own-loop.md shows.
+// [NServiceBusV2] and [Celery] return the ladders that NServiceBus and Celery use, so that Go
+// programs can share them.
 //
 // Package laddertest runs handlers without a broker, and package ops inspects and repairs a ladder.
 // The module timer has messages that can be cancelled.

@@ -1,17 +1,25 @@
-// Command retry adds retries to the queue orders, which another program fills.
+// Command retry adds retries to the queue orders, which another program fills. To try it, publish
+// these bodies to orders, for example on RabbitMQ's management page:
+//
+//   - "bad" goes to orders.failed at once.
+//   - "busy" comes back after a second, and succeeds.
+//   - "hopeless" goes to orders.failed after three attempts.
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log"
+	"os"
 	"time"
 
 	"github.com/rabbitladder/ladder"
 )
 
 func main() {
-	if err := run(context.Background(), "amqp://guest:guest@localhost:5672/"); err != nil {
+	url := cmp.Or(os.Getenv("LADDER_AMQP_URL"), "amqp://guest:guest@localhost:5672/")
+	if err := run(context.Background(), url); err != nil {
 		log.Fatal(err)
 	}
 }

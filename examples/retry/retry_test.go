@@ -2,10 +2,6 @@ package main
 
 import (
 	"context"
-	"os"
-	"os/exec"
-	"regexp"
-	"strings"
 	"testing"
 	"time"
 
@@ -20,7 +16,7 @@ import (
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
 
-// TestRun checks the README's three outcomes, in a queue that another program has declared.
+// TestRun checks the three outcomes, in a queue that another program has declared.
 func TestRun(t *testing.T) { //nolint:paralleltest // it takes the program's log
 	logged, url := brokertest.Logged(t), brokertest.VHost(t)
 	conn, err := amqp.Dial(url)
@@ -30,7 +26,9 @@ func TestRun(t *testing.T) { //nolint:paralleltest // it takes the program's log
 	require.NoError(t, err)
 	_, err = ch.QueueDeclare("orders", true, false, false, false, nil)
 	require.NoError(t, err)
-	fill(t, url, ch)
+	for _, body := range []string{"bad", "busy", "hopeless"} {
+		require.NoError(t, ch.PublishWithContext(t.Context(), "", "orders", false, false, amqp.Publishing{Body: []byte(body)}))
+	}
 
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
@@ -54,24 +52,4 @@ func TestRun(t *testing.T) { //nolint:paralleltest // it takes the program's log
 	assert.Equal(t, map[string]int{"bad": 1, "hopeless": 3}, attempts)
 	stop()
 	assert.NoError(t, <-ended)
-}
-
-// fill publishes with the README's Python program. Without pika, it sends the same messages itself.
-func fill(t *testing.T, url string, ch *amqp.Channel) {
-	t.Helper()
-	if _, err := os.Stat("/usr/lib/python3/dist-packages/pika"); err != nil && os.Getenv("LADDER_LANGUAGES") != "all" {
-		for _, body := range []string{"bad", "busy", "hopeless"} {
-			require.NoError(t, ch.PublishWithContext(t.Context(), "", "orders", false, false, amqp.Publishing{Body: []byte(body)}))
-		}
-		return
-	}
-	readme, err := os.ReadFile("../../README.md")
-	require.NoError(t, err)
-	program := regexp.MustCompile("(?s)```python\n(.*?)```").FindStringSubmatch(string(readme))
-	require.NotNil(t, program)
-	require.Contains(t, program[1], `"amqp://localhost"`)
-	python := exec.CommandContext(testwait.Context(t), "/usr/bin/python3")
-	python.Stdin = strings.NewReader(strings.Replace(program[1], "amqp://localhost", url, 1))
-	output, err := python.CombinedOutput()
-	require.NoError(t, err, "%s", output)
 }

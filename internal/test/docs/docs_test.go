@@ -77,15 +77,15 @@ func TestCodeIsCompiled(t *testing.T) {
 	}
 }
 
-// TestFirstProgram checks that README and package page show the program of examples/retry, which its
+// TestFirstProgram checks that README and package page show the program of examples/delay, which its
 // own test runs.
 func TestFirstProgram(t *testing.T) {
 	t.Parallel()
-	_, program, found := strings.Cut(read(t, "examples/retry/main.go"), "\npackage main\n")
+	_, program, found := strings.Cut(read(t, "examples/delay/main.go"), "\npackage main\n")
 	require.True(t, found)
 	assert.Contains(t, read(t, "README.md"), "```go\npackage main\n"+program+"```")
-	const example = "// This adds retries to the queue orders, which another program fills. It needs a broker.\nfunc Example() {"
-	assert.Equal(t, "package ladder_test\n"+strings.Replace(program, "func main() {", example, 1), read(t, "example_retry_test.go"))
+	const example = "// This sends a message with a delay of five seconds, and prints it when it arrives. It needs a\n// broker.\nfunc Example() {"
+	assert.Equal(t, "package ladder_test\n"+strings.Replace(program, "func main() {", example, 1), read(t, "example_delay_test.go"))
 }
 
 // The rows of "Choose the unit and the levels", computed from the ladders.

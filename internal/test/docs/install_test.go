@@ -55,7 +55,7 @@ func TestFaultInstall(t *testing.T) {
 // TestFaultInstallFromAClone follows the README and docs/install.md in a module beside a clone.
 func TestFaultInstallFromAClone(t *testing.T) {
 	testserver.Slow(t)
-	for document, example := range map[string]string{"README.md": "retry", "docs/install.md": "timers"} {
+	for document, example := range map[string]string{"README.md": "delay", "docs/install.md": "timers"} {
 		parent := t.TempDir()
 		shell(t, root, `ln -s "$PWD" "$1/ladder"; mkdir "$1/shop"; cp "examples/$2/main.go" "$1/shop"`, parent, example)
 		shell(t, filepath.Join(parent, "shop"), `

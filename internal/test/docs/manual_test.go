@@ -29,6 +29,16 @@ func TestFiguresOfTheReadme(t *testing.T) {
 	assert.Contains(t, prose("README.md"), fmt.Sprintf("to %d days", int(l.Horizon().Hours()/24)))
 }
 
+// The README's measured figures are those of the page that has their method.
+func TestHeadlineFigures(t *testing.T) {
+	t.Parallel()
+	figures := regexp.MustCompile(`\*\*(\d[^*]*)\*\*|(\d\.\d times)`).FindAllStringSubmatch(read(t, "README.md"), -1)
+	require.NotEmpty(t, figures)
+	for _, figure := range figures {
+		assert.Contains(t, read(t, "docs/performance/README.md"), " "+figure[1]+figure[2])
+	}
+}
+
 // A reader who wants only retries needs no word for the inside of a ladder.
 func TestFirstPagesHideTheInside(t *testing.T) {
 	t.Parallel()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log"
 	"net/http"
 	"net/http/httptest"
@@ -22,7 +23,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// The code of docs/retries.md and docs/reference/consumers.md.
+// The code of docs/retries.md and docs/reference/consumers.md, and the README's lines for retries.
 
 type order struct{ Number int }
 
@@ -167,6 +168,27 @@ func TestHandlerOfRetries(t *testing.T) {
 		}
 		assert.InDelta(t, 60, postponed, 1)
 	})
+}
+
+func TestRetriesOfTheReadme(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	var succeeded []int
+	laddertest.Run(t, l, func(_ *testing.T, b *laddertest.Broker) {
+		b.Consume(ladder.ConsumerConfig{Queue: "mailer"}, func(_ context.Context, d *ladder.Delivery) error {
+			// docs: begin
+			if d.Attempt < 3 {
+				return fmt.Errorf("attempt %d: the mail server is down", d.Attempt)
+			}
+			// docs: end
+			succeeded = append(succeeded, d.Attempt)
+			return nil
+		})
+		b.Enqueue("mailer", amqp.Publishing{})
+		b.Advance(time.Hour)
+	})
+	assert.Equal(t, []int{3}, succeeded)
 }
 
 // TestPassiveConsumerAndReplay has a passive consumer with what the document declares for it, and replays what
