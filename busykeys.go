@@ -18,7 +18,7 @@ const (
 	// busyCountInterval is how often the waiting messages are counted. By the first count, most of
 	// a burst has been deferred.
 	busyCountInterval = 2 * time.Second
-	// A key is logged again only if it had no waiting messages for busyQuietTime.
+	// A customer key is logged again only if it had no waiting messages for busyQuietTime.
 	busyQuietTime = time.Minute
 	// maxBusyKeys limits the memory. The messages of further keys are not counted.
 	maxBusyKeys = 10_000
@@ -26,9 +26,10 @@ const (
 	maxNamedBusyKeys = 20
 )
 
-// A busyReporter tells the log and the journal which keys have messages waiting in the ladder,
-// although they are not held. It counts a deferred message until its due time, because the message
-// can return to another replica. A nil reporter does nothing.
+// A busyReporter tells the log and the journal which customer keys (see ConsumerConfig.Key) have
+// messages waiting in the ladder, although the keys are not held back. It counts a deferred message
+// until its due time, because the message can return to another replica. A nil reporter does
+// nothing.
 type busyReporter struct {
 	queue, help string
 	logger      *slog.Logger
@@ -50,7 +51,7 @@ type busyKey struct {
 	due     map[int64]int // the number of messages by their due time, in Unix seconds
 	lastDue time.Time
 	waiting int  // the sum of due at the last count
-	mustLog bool // a message was deferred while the key was not held
+	mustLog bool // a message was deferred while the key was not held back
 	logged  bool
 }
 
@@ -131,7 +132,7 @@ func (r *busyReporter) report() {
 }
 
 // count forgets the messages that are due. It returns the keys that have waiting messages and are
-// not held, the largest first.
+// not held back, the largest first.
 func (r *busyReporter) count(now time.Time) (keys []*busyKey) {
 	for name, k := range r.keys {
 		maps.DeleteFunc(k.due, func(second int64, _ int) bool { return second < now.Unix() })

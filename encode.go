@@ -241,7 +241,7 @@ func wildcardWord(destination string) string {
 }
 
 // parkingRoute returns a route to the parking queue. Clients cannot publish to that queue's
-// exchange, so the message goes to the lowest level with a key that has no bits. No binding
+// exchange, so the message goes to the lowest level with a routing key that has no bits. No binding
 // matches, and the level's alternate exchange parks the message.
 func (l *Ladder) parkingRoute(destination string) (exchange, key string, err error) {
 	words, last := strings.Split(destination, "."), l.config.Levels-1

@@ -23,9 +23,9 @@ import (
 )
 
 // This file delays messages to a user's exchange; see PublisherConfig.Exchange. Such a message
-// keeps its own routing key, and carries the ladder's key in the header CC. RabbitMQ routes by both
-// keys at every hop. BCC would hide the ladder's key from consumers, but RabbitMQ before 3.13.3
-// drops BCC when it tries a hop again.
+// keeps its own routing key, and carries the ladder's routing key in the header CC. RabbitMQ routes
+// by both keys at every hop. BCC would hide the ladder's key from consumers, but RabbitMQ before
+// 3.13.3 drops BCC when it tries a hop again.
 
 // exchangeObjects returns the objects that lead from the ladder to a user's exchange:
 //
@@ -214,8 +214,8 @@ func (p *Publisher) watchExchange(exchange string) {
 }
 
 // asPublished returns a message that was delayed to an exchange as it would be after a direct
-// publish: with that exchange's name, and without the ladder's key and the ladder's entries in
-// x-death. It returns other messages unchanged.
+// publish: with that exchange's name, and without the ladder's routing key and the ladder's records
+// in x-death. It returns other messages unchanged.
 func (l *Ladder) asPublished(d amqp.Delivery) amqp.Delivery {
 	_, hasKey := wire.LadderCC(d.Headers)
 	// A queue with a dead-letter routing key removes CC, so look at x-death too.

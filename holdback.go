@@ -15,7 +15,7 @@ import (
 )
 
 // A holdReporter tells the log, the journal and the Observer when a consumer holds back its queue
-// or a key.
+// or a customer key (see ConsumerConfig.Key).
 type holdReporter struct {
 	queue    string
 	byKey    bool

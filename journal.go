@@ -58,7 +58,7 @@ type journalRecorder struct {
 	releaseWriter func(context.Context) error
 
 	mu    sync.Mutex
-	holds map[string]*recordedHold // by key
+	holds map[string]*recordedHold // by customer key; see ConsumerConfig.Key
 	total int                      // the number of holds, including those beyond maxRecordedHolds
 }
 
@@ -67,7 +67,7 @@ type recordedHold struct {
 	repeatTimer *time.Timer
 }
 
-// These limits keep the notes about many held keys from displacing all other notes. Beyond
+// These limits keep the notes about many held-back keys from displacing all other notes. Beyond
 // maxPromptHolds, a failed probe is recorded only when the hold's note is repeated.
 const maxPromptHolds, maxRecordedHolds = 20, 250
 
@@ -139,7 +139,7 @@ func (s *journalRecorder) recordAttempt(r *receivedMessage, v decision, err erro
 	s.writer.Add(n)
 }
 
-// recordDeferral records that a retry has arrived and now waits for its key. Readers would
+// recordDeferral records that a retry has arrived and now waits for its customer key. Readers would
 // otherwise report the retry as overdue. Other deferrals are not recorded.
 func (s *journalRecorder) recordDeferral(r *receivedMessage, at time.Time) {
 	if s != nil && isRetryOrReplay(r.delivery) && !wasDeferred(r.delivery) {

@@ -27,8 +27,9 @@ type Observer interface {
 	Published(ctx context.Context, e PublishEvent)
 	// Handled is called once for each message, after the consumer has tried to acknowledge or
 	// requeue it. ctx is the handler's context, and may have ended. Handled is not called for a
-	// message that goes into the ladder unhandled, because its key is held or busy. Calls for
-	// messages that finish together come in any order, even with a Concurrency of 1.
+	// message that goes into the ladder unhandled, because its customer key (see
+	// ConsumerConfig.Key) is held back or busy. Calls for messages that finish together come in any
+	// order, even with a Concurrency of 1.
 	Handled(ctx context.Context, e HandleEvent)
 	// ConnectionUp is called when a connection is ready for use.
 	ConnectionUp(ConnectionEvent)
@@ -56,11 +57,11 @@ type HoldBackObserver interface {
 	HoldBackEnded(HoldBackEvent)
 }
 
-// A KeyObserver is an [Observer] that is also notified when a consumer holds back a key; see
-// ConsumerConfig.Key. Such a consumer never holds back its whole queue, so a [HoldBackObserver]
+// A KeyObserver is an [Observer] that is also notified when a consumer holds back a customer key;
+// see ConsumerConfig.Key. Such a consumer never holds back its whole queue, so a [HoldBackObserver]
 // gets no calls. The calls for one consumer come in order.
 type KeyObserver interface {
-	// KeyHoldBegan is called when a consumer begins to hold back a key.
+	// KeyHoldBegan is called when a consumer begins to hold back a customer key.
 	KeyHoldBegan(HoldBackEvent)
 	// KeyHoldEnded is called once for each KeyHoldBegan: when a message of the key no longer fails
 	// with [Unavailable], after 15 minutes without a message to try, or at the end of Run.
@@ -75,8 +76,8 @@ type HoldBackEvent struct {
 	Err error
 	// Duration is how long the consumer has held back. It is 0 when the hold begins.
 	Duration time.Duration
-	// Key is the key, for a [KeyObserver]. Don't use it as a metric label, because it can have too
-	// many distinct values.
+	// Key is the customer key (see ConsumerConfig.Key), for a [KeyObserver]. Don't use it as a
+	// metric label, because it can have too many distinct values.
 	Key string
 }
 

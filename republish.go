@@ -93,8 +93,9 @@ func (w *worker) moveToBack(lifetimes consume.Lifetimes, r *receivedMessage) {
 	_ = w.settle(d, outcome, nil) // settle logs its error
 }
 
-// deferMessage lets a message wait in the ladder, for its key or for the end of a pause. If the
-// ladder cannot carry the message, deferMessage leaves it unsettled and returns a permanent error.
+// deferMessage lets a message wait in the ladder, for its customer key (see ConsumerConfig.Key) or
+// for the end of a pause. If the ladder cannot carry the message, deferMessage leaves it unsettled
+// and returns a permanent error.
 func (w *worker) deferMessage(lifetimes consume.Lifetimes, r *receivedMessage, delay time.Duration, forKey bool) error {
 	d, now := r.delivery, time.Now()
 	v := w.withDelayOfAtLeast(decision{deferred: true}, delay, d, now)
@@ -174,7 +175,7 @@ func (w *worker) sendToLadder(ctx context.Context, d *Delivery, attempt int, hea
 		out := w.publisher.builder.rebuild(ctx, &d.Delivery, destination, due, headers)
 		out.slack = max(out.slack, slack)
 		if headers[headerDeferred] != nil {
-			out.slack = 0 // with Config.Slack, a key's messages would return in large bursts
+			out.slack = 0 // with Config.Slack, deferred messages would return in large bursts
 		}
 		out.Setup, out.NackIsFinal = retrySetup{ladderSetup{w.ladder, w.config.Passive}, w.config.Queue, viaEntry}, true
 		err := w.publisher.send(ctx, out)
@@ -305,7 +306,7 @@ func unchangedHeaders(d *Delivery) amqp.Table {
 	return headers
 }
 
-// addOrigin adds headers that keep the message's original exchange, keys, user and age.
+// addOrigin adds headers that keep the message's original exchange, routing keys, user and age.
 func (w *worker) addOrigin(r *receivedMessage, headers amqp.Table) {
 	d, origin := r.delivery, r.origin
 	if d.UserId != "" {

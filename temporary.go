@@ -27,7 +27,8 @@ import (
 // One exchange for each destination would not do: the last subscriber to leave could delete it
 // under one that is joining, whose channel the broker would then close.
 
-// presenceKey is the key of a presence exchange's binding. It is not a key of any ladder.
+// presenceKey is the binding key from a presence exchange to its queue. It is not a routing key of
+// any ladder.
 const presenceKey = "ladder-presence"
 
 // BindTemporary is like [Ladder.Bind], for a queue that goes away by itself: one that is exclusive,

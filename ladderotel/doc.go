@@ -37,7 +37,7 @@
 //	messaging.process.duration          histogram, s duration of handlers; queue, error.type
 //	ladder.lateness                     histogram, s from when a message was due to its first attempt; queue
 //	ladder.holding_back                 up-down      consumers that wait for an unavailable dependency; queue
-//	ladder.held_keys                    up-down      keys that consumers hold back; queue
+//	ladder.held_keys                    up-down      customer keys that consumers hold back; queue
 //	ladder.journal.dropped              counter      records not written to the journal; see [ladder.JournalObserver]
 //	ladder.connections                  up-down      connections that are up
 //	ladder.connection.losses            counter      connections that were lost
@@ -71,7 +71,8 @@
 //
 // ladder.lateness leaves out postponed probes. If a first attempt ends in a RetryAfter, the
 // message's lateness is recorded again later, measured from the new due time. A message that waits
-// in the ladder for a held or busy key also gets a new due time, so that wait is not lateness.
+// in the ladder for a held-back or busy customer key (see ConsumerConfig.Key) also gets a new due
+// time, so that wait is not lateness.
 //
 // # Traces
 //

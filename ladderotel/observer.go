@@ -421,7 +421,8 @@ func (o *Observer) HoldBackEnded(e ladder.HoldBackEvent) {
 	o.holdingBack.Add(context.Background(), -1, o.withAttributes(keyDestination.String(e.Queue)))
 }
 
-// KeyHoldBegan increments ladder.held_keys for the event's queue. The key is not an attribute.
+// KeyHoldBegan increments ladder.held_keys for the event's queue. The customer key (see
+// ConsumerConfig.Key) is not an attribute.
 func (o *Observer) KeyHoldBegan(e ladder.HoldBackEvent) {
 	o.heldKeys.Add(context.Background(), 1, o.withAttributes(keyDestination.String(e.Queue)))
 }

@@ -13,8 +13,8 @@ import (
 var _ middleware.Claimer = (*Claimer)(nil)
 
 // A Claimer is an in-memory [middleware.Claimer], for testing handlers that use
-// [middleware.Deduplicate]. A Claimer never forgets a completed key. Its zero value is ready for
-// use, and it is safe for concurrent use. Do not copy it.
+// [middleware.Deduplicate]. A Claimer never forgets a completed idempotency key. Its zero value is
+// ready for use, and it is safe for concurrent use. Do not copy it.
 type Claimer struct {
 	// Lease is how long a claim lasts if the claim is neither completed nor released. Do not change
 	// Lease after the first claim. Defaults to no limit.
@@ -30,9 +30,9 @@ type claim struct {
 	expires time.Time // zero without a lease
 }
 
-// Claim takes the key for the holder and returns true, if the key is free. It returns false if the
-// key is completed. If the key is already claimed, even by the same holder, the error is
-// [middleware.ErrClaimHeld]. If ctx has ended, Claim returns ctx's error.
+// Claim takes the idempotency key for the holder and returns true, if the key is free. It returns
+// false if the key is completed. If the key is already claimed, even by the same holder, the error
+// is [middleware.ErrClaimHeld]. If ctx has ended, Claim returns ctx's error.
 func (c *Claimer) Claim(ctx context.Context, key, holder string) (first bool, err error) {
 	if err := ctx.Err(); err != nil {
 		return false, err
@@ -56,8 +56,8 @@ func (c *Claimer) Claim(ctx context.Context, key, holder string) (first bool, er
 	return true, nil
 }
 
-// Complete marks the key as completed, whether or not the claim is still held. Complete fails only
-// if ctx has ended, and then returns ctx's error.
+// Complete marks the idempotency key as completed, whether or not the claim is still held. Complete
+// fails only if ctx has ended, and then returns ctx's error.
 func (c *Claimer) Complete(ctx context.Context, key, _ string) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -72,8 +72,8 @@ func (c *Claimer) Complete(ctx context.Context, key, _ string) error {
 	return nil
 }
 
-// Release frees the key, unless another holder has claimed it. A completed key stays completed.
-// Release fails only if ctx has ended, and then returns ctx's error.
+// Release frees the idempotency key, unless another holder has claimed it. A completed key stays
+// completed. Release fails only if ctx has ended, and then returns ctx's error.
 func (c *Claimer) Release(ctx context.Context, key, holder string) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -86,8 +86,8 @@ func (c *Claimer) Release(ctx context.Context, key, holder string) error {
 	return nil
 }
 
-// Completed returns the keys that have been completed, sorted. A key is the queue's name, a slash,
-// and the MessageId.
+// Completed returns the idempotency keys that have been completed, sorted. A key is the queue's
+// name, a slash, and the MessageId.
 func (c *Claimer) Completed() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -26,9 +26,9 @@ type consumer struct {
 // set, Consume creates the queues and the binding for retries. Bind a passive consumer's
 // destinations with [Broker.Bind].
 //
-// If Key is set, Unavailable holds back only that key. Its messages are then deferred: they wait in
-// the ladder for a random time, without an attempt. Handlers run one at a time, so a test cannot
-// show how keys share them, and a handler that sleeps delays all keys.
+// If Key is set, Unavailable holds back only the message's customer key. That key's messages are
+// then deferred: they wait in the ladder for a random time, without an attempt. Handlers run one at
+// a time, so a test cannot show how keys share them, and a handler that sleeps delays all keys.
 //
 // A configuration that [ladder.NewConsumer] would refuse fails the test, and so does a second
 // consumer of one queue.

@@ -51,7 +51,8 @@
 //
 // As with RabbitMQ, delays are rounded up to whole units of the ladder. Broker and network take no
 // time. Jitter in a retry policy stays random: set ExponentialBackoff.Jitter to -1 to test for
-// exact times. The waits of a held key's messages are always random; see [Broker.Consume].
+// exact times. The messages of a held-back customer key (ConsumerConfig.Key) always wait for a
+// random time; see [Broker.Consume].
 //
 // # Timers
 //
@@ -65,7 +66,7 @@
 // acknowledgement; see [Broker.LoseAcks]. You need a real broker to test the declaration of the
 // topology, or code that uses package ops.
 //
-// The rules of testing/synctest hold. Goroutines started by the code under test must end before the
-// test does. The function passed to Run cannot call t.Run or t.Parallel: call t.Parallel before
+// The rules of testing/synctest apply. Goroutines started by the code under test must end before
+// the test does. The function passed to Run cannot call t.Run or t.Parallel: call t.Parallel before
 // Run. A goroutine that waits for the network stops the clock.
 package laddertest

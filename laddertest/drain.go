@@ -122,7 +122,8 @@ func (c *deliveryLimiter) add(q *queue, e *entry) {
 }
 
 // markDeferred records that the last delivery was a deferral. Advance ends in spite of deferrals,
-// because they take time. Drain must count them, or a key that stays down would keep it busy.
+// because they take time. Drain must count them, or a customer key that stays down would keep it
+// busy.
 func (c *deliveryLimiter) markDeferred(q *queue, e *entry) {
 	if c.draining {
 		c.hint = fmt.Sprintf(" Drain also counts the deferrals of a held key in queue %q: use Advance for a long outage.", q.name)

@@ -107,8 +107,9 @@ type Published struct {
 }
 
 // Published returns all messages sent so far, in order. That includes retries, and the messages
-// that consumers sent to failed queues. It leaves out the messages of a held key that go back into
-// the ladder without using an attempt, because their number is random and can be huge.
+// that consumers sent to failed queues. It leaves out the messages of a held-back customer key (see
+// ConsumerConfig.Key) that go back into the ladder without using an attempt, because their number
+// is random and can be huge.
 func (b *Broker) Published() []Published {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -176,8 +177,8 @@ func (b *Broker) Enqueue(queue string, msg amqp.Publishing) {
 }
 
 // EnqueueFrom is like [Broker.Enqueue], for a message that an exchange of yours has routed to the
-// queue. The handler sees the exchange and the routing key at every attempt, and the key is also
-// the Delivery.Destination. The exchange needs no declaration and no binding.
+// queue. The handler sees the exchange and the routing key at every attempt, and the routing key is
+// also the Delivery.Destination. The exchange needs no declaration and no binding.
 func (b *Broker) EnqueueFrom(queue, exchange, routingKey string, msg amqp.Publishing) {
 	b.t.Helper()
 	call := fmt.Sprintf("EnqueueFrom(%q, %.40q, %.40q)", queue, exchange, routingKey)

@@ -15,8 +15,9 @@ import (
 // A Claimer remembers which messages have been handled. [Deduplicate] uses it to skip duplicates.
 // Write one for your database; package laddertest has one for tests.
 //
-// A key identifies a message in a queue, and consists of up to 511 arbitrary bytes. Each key is
-// free, held or completed. A holder is a unique string that identifies one call of a handler.
+// An idempotency key identifies a message in a queue, and consists of up to 511 arbitrary bytes.
+// Each key is free, claimed by a holder, or completed. A holder is a unique string that identifies
+// one call of a handler.
 type Claimer interface {
 	// Claim takes a free key for the holder, and returns true. It returns false if the key is
 	// completed: the message has been handled. If another holder has the key, the error wraps
@@ -48,8 +49,8 @@ const (
 )
 
 // Deduplicate returns a middleware that skips messages which the handler has already handled,
-// according to the [Claimer]. The key is "<queue>/<MessageId>", so a message that goes to several
-// queues is handled once in each. Messages without a MessageId are always handled.
+// according to the [Claimer]. The idempotency key is "<queue>/<MessageId>", so a message that goes
+// to several queues is handled once in each. Messages without a MessageId are always handled.
 //
 // A duplicate is acknowledged. If another handler is processing the message, or Claim fails, the
 // message is tried again after ten seconds, or after the ladder's longest delay if that is shorter.
