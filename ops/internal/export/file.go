@@ -23,13 +23,15 @@ type File struct {
 	// Dropped are the transient objects that have bindings but are not in the file.
 	Dropped []Reference
 
-	text               []byte
-	defined            map[Reference]bool
-	presenceOfQueues   map[Reference]bool // without the ladder's name; filled when it is first needed
-	missingInBindings  []Reference        // undefined sources and destinations of bindings
-	missingInArguments []Reference        // alternate and dead-letter exchanges that were undefined when seen
-	exchangesEnd       int                // offset of the bracket that closes the exchanges
-	cuts               []span             // text to remove: the bindings of Dropped, and transient parameters
+	text              []byte
+	defined           map[Reference]bool
+	presenceOfQueues  map[Reference]bool // without the ladder's name; filled when it is first needed
+	missingInBindings []Reference        // undefined sources and destinations of bindings
+	// missingInArguments has the alternate and dead-letter exchanges that an object names before
+	// Parse has read their definition. The definition may follow, so Missing checks them again.
+	missingInArguments []Reference
+	exchangesEnd       int    // offset of the bracket that closes the exchanges
+	cuts               []span // text to remove: the bindings of Dropped, and transient parameters
 }
 
 // A span is a range of byte offsets in File.text.
