@@ -52,8 +52,8 @@ func (d *diagnosis) checkBroker() {
 }
 
 // checkTopicBindingFlag checks the feature flag that fixes a bug in how topic exchanges route empty
-// keys. RabbitMQ 4.3.0 has the bug but lacks this flag, so the check also looks at the flag that
-// introduced the bug.
+// routing keys. RabbitMQ 4.3.0 has the bug but lacks this flag, so the check also looks at the flag
+// that introduced the bug.
 func (d *diagnosis) checkTopicBindingFlag() {
 	const faulty, repaired = "topic_binding_projection_v4", "topic_binding_projection_v5"
 	flags := d.snapshot.Broker.FeatureFlags

@@ -67,7 +67,7 @@ func (d *diagnosis) checkBoundExchange(b management.Binding, object string) {
 	}
 	words, ok := topic.DestinationIn(d.ladder, topic.WordsOf(b.Key))
 	if len(e.Bindings) > 0 && (!ok || topic.IsPattern(words)) {
-		return // the key names no single destination whose route could be checked
+		return // the binding key names no single destination whose route could be checked
 	}
 	if !d.leadsToQueue(b, strings.Join(words, ".")) {
 		d.add(Error, DestinationThroughExchange, object, "That exchange leads to no queue, but RabbitMQ counts this binding as a route, so its messages are not parked. They "+d.describeUnparked()+".",
@@ -124,7 +124,7 @@ func (d *diagnosis) checkDestinationQueue(name string) {
 	}
 }
 
-// checkOverlaps finds bindings with different keys that the same message can match.
+// checkOverlaps finds bindings with different binding keys that the same message can match.
 func (d *diagnosis) checkOverlaps(r *topic.Routes) {
 	also := map[*topic.Route][]string{} // the other destinations that a route matches
 	for destination := range r.Exact {

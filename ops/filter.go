@@ -27,9 +27,10 @@ import (
 // [Filter.Parked] to [Operator.ReplayFailed], [Operator.DropFailed] or [Operator.DropParked].
 type Filter struct {
 	// A message is selected if it contains Text and does not contain Except. The filter searches
-	// the body, message ID, correlation ID, destination, key and failure reason. It also searches
-	// each header as "name: value", but skips the ladder's own headers. A match never spans two
-	// fields.
+	// the body, message ID, correlation ID, destination, customer key and failure reason. It also
+	// searches each header as "name: value", but skips the ladder's own headers. For a parked
+	// message with Parked.ToExchange, it searches that exchange and the routing key instead of the
+	// destination. A match never spans two fields.
 	//
 	// Text and Except are literal and case-insensitive. Consecutive white space counts as one
 	// space, and white space next to one of :,{}[] is optional. JSON escapes such as \u00fc also
@@ -42,9 +43,9 @@ type Filter struct {
 	// Since and Until select the times t with Since <= t < Until. A zero time sets no limit. If
 	// either is set, a message without a time is not selected.
 	Since, Until time.Time
-	// Key, if not nil, selects only the messages that have failed with exactly this key; see
-	// [ladder.Failure].Key. The empty key does not select messages without a key. A key that was
-	// shortened can be given in either form.
+	// Key, if not nil, selects only the messages that have failed with exactly this customer key;
+	// see [ladder.Failure].Key. The empty key does not select messages without a key. A key that
+	// was shortened can be given in either form.
 	Key *string
 }
 

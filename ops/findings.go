@@ -89,7 +89,7 @@ const (
 	BrokerAlarm Code = "broker-alarm"
 	// MessageOverdue is a message in a classic level queue that is older than it should be.
 	MessageOverdue Code = "message-overdue"
-	// DeadLettersStuck are messages that a dead-letter worker holds and cannot pass on.
+	// DeadLettersStuck are messages that a dead-letter worker has taken and cannot pass on.
 	DeadLettersStuck Code = "dead-letters-stuck"
 	// DeadLetteringStopped is a node whose dead-letter workers crashed and were not started again.
 	DeadLetteringStopped Code = "dead-lettering-stopped"
@@ -138,8 +138,8 @@ const (
 	ClassicWithQuorum Code = "classic-with-quorum"
 	// DestinationUnbound is a destination in Config.Destinations that no queue is bound to.
 	DestinationUnbound Code = "destination-unbound"
-	// DestinationUnreachable is a binding of the delivery exchange that matches no key of the
-	// ladder.
+	// DestinationUnreachable is a binding of the delivery exchange that matches no routing key of
+	// the ladder.
 	DestinationUnreachable Code = "destination-unreachable"
 	// DestinationThroughExchange is an exchange that is bound to the delivery exchange. In other
 	// libraries' formats such an exchange is normal, and is reported only if it leads to no queue.
@@ -149,7 +149,7 @@ const (
 	DestinationRejects Code = "destination-rejects"
 	// DestinationOverlap is a binding of the delivery exchange that also matches messages for
 	// another destination, or retries of another queue. In one of Report.Exchanges or behind it, it
-	// is a topic binding that also matches the ladder's key, such as "*.*.#".
+	// is a topic binding that also matches the ladder's routing key, such as "*.*.#".
 	DestinationOverlap Code = "destination-overlap"
 	// DeadLetterKeyLost is a consumer's queue that has no dead-letter routing key, and whose
 	// dead-letter exchange cannot route the routing keys of retries.

@@ -67,7 +67,8 @@ const (
 	// returned [ladder.RetryAfter], or [ladder.Unavailable] during a [Hold].
 	NotePostponed NoteKind = "postponed"
 	// NoteDeferred means that a retry or a replay has arrived, and now waits in the ladder because
-	// its key is held or busy. It is not a failure, and [Journal.Retries] no longer lists the message.
+	// its customer key is held back or busy. It is not a failure, and [Journal.Retries] no longer
+	// lists the message.
 	NoteDeferred NoteKind = "deferred"
 	// NoteFailed means that the message is in the failed queue, or is waiting to enter it.
 	NoteFailed NoteKind = "failed"
@@ -109,7 +110,8 @@ type Note struct {
 	By string `json:"by,omitempty"`
 	// Program identifies the writer by its connection name and host name.
 	Program string `json:"program"`
-	// Key is the message's key, as in [ladder.Failure]. HasKey tells the empty key from no key.
+	// Key is the message's customer key, as in [ladder.Failure]. HasKey tells the empty key from no
+	// key.
 	Key    string `json:"key,omitempty"`
 	HasKey bool   `json:"has_key,omitempty"`
 }
@@ -184,24 +186,25 @@ func (j *Journal) Holds(q Query) []Hold {
 	return holds
 }
 
-// A HeldKey says that consumers hold back the messages of one key, while they handle the rest of
-// the queue; see [ladder.ConsumerConfig].Key.
+// A HeldKey says that consumers hold back the messages of one customer key, while they handle the
+// rest of the queue; see [ladder.ConsumerConfig].Key.
 type HeldKey struct {
 	Hold
 	// Key can be any text, including the empty string.
 	Key string `json:"key"`
 }
 
-// HeldKeys returns the keys that are held now, sorted by queue and key. The query's time range
-// applies to HeldKey.Since.
+// HeldKeys returns the customer keys that are held back now, sorted by queue and key. The query's
+// time range applies to HeldKey.Since.
 //
-// A consumer records at most 250 held keys. For each queue whose consumers hold more, unrecorded
-// has the largest number that one consumer has left out. Only q.Queue applies to unrecorded.
+// A consumer records at most 250 held-back keys. For each queue whose consumers hold back more,
+// unrecorded has the largest number that one consumer has left out. Only q.Queue applies to
+// unrecorded.
 func (j *Journal) HeldKeys(q Query) (keys []HeldKey, unrecorded map[string]int) {
 	return j.currentHolds(journal.KeyHolding, q)
 }
 
-// currentHolds merges the notes of all consumers that hold back the same queue or key.
+// currentHolds merges the notes of all consumers that hold back the same queue or customer key.
 func (j *Journal) currentHolds(kind journal.Kind, q Query) (holds []HeldKey, unrecorded map[string]int) {
 	merged, unrecorded := map[[2]string]HeldKey{}, map[string]int{}
 	for _, e := range sortedByStart(j.view.Holds) {
@@ -227,9 +230,9 @@ func (j *Journal) currentHolds(kind journal.Kind, q Query) (holds []HeldKey, unr
 	}), unrecorded
 }
 
-// BusyKeys describes the keys of a queue whose messages wait in the ladder although the keys are
-// not held, usually because they have no handler to spare; see [ladder.ConsumerConfig].Key. The
-// numbers are estimates, and about ten seconds old.
+// BusyKeys describes the customer keys of a queue whose messages wait in the ladder although the
+// keys are not held back, usually because they have no handler to spare; see
+// [ladder.ConsumerConfig].Key. The numbers are estimates, and about ten seconds old.
 type BusyKeys struct {
 	// Waiting is the number of waiting messages, including those of MoreKeys.
 	Waiting int `json:"waiting"`
@@ -239,14 +242,15 @@ type BusyKeys struct {
 	MoreKeys int `json:"more_keys"`
 }
 
-// A BusyKey is a key, which can be any text, with the number of its messages that wait.
+// A BusyKey is a customer key, which can be any text, with the number of its messages that wait.
 type BusyKey struct {
 	Key     string `json:"key"`
 	Waiting int    `json:"waiting"`
 }
 
-// BusyKeys returns the keys that are busy now, by queue. Only q.Queue and Filter.Key apply. Each
-// consumer counts the messages that it has deferred. If it stops, its last count stays for a minute.
+// BusyKeys returns the customer keys that are busy now, by queue. Only q.Queue and Filter.Key
+// apply. Each consumer counts the messages that it has deferred. If it stops, its last count stays
+// for a minute.
 func (j *Journal) BusyKeys(q Query) map[string]BusyKeys {
 	all, waiting, most := map[string]BusyKeys{}, map[[2]string]int{}, map[string]int{}
 	held, _ := j.HeldKeys(Query{Queue: q.Queue})
@@ -316,7 +320,8 @@ type Query struct {
 	// Filters must all match a note. They check the note's Time, and search its Queue, Destination,
 	// MessageID, Key, Reason and By. For an [Action], a [Hold] or a [HeldKey], they search all text
 	// fields. Notes do not contain message bodies or headers. Filter.Key matches no Hold, and
-	// matches an Action whose Filter names the key, as in: all messages with the key "globex".
+	// matches an Action whose Filter names the customer key, as in: all messages with the key
+	// "globex".
 	Filters []Filter
 }
 

@@ -76,8 +76,8 @@ func collapseSpace(text string) string { return strings.Join(strings.Fields(text
 
 func reasonCell(reason string) cell { return cell{text: excerpt(reason), short: collapseSpace(reason)} }
 
-// withKey puts a message's key, if it has one, before its reason. A column of its own would shift
-// the other columns for scripts.
+// withKey puts a message's customer key, if it has one, before its reason. A column of its own
+// would shift the other columns for scripts.
 func withKey(key string, hasKey bool, reason cell) cell {
 	if hasKey {
 		prefix := fmt.Sprintf("(key %q) ", key)

@@ -100,7 +100,7 @@ func (f *ladderFlags) describeTimeout(err error) string {
 // withMissingLadderHint adds the likely cause to an error about a missing queue or exchange.
 func withMissingLadderHint(l *ladder.Ladder, err error) error {
 	const hint = "does not exist or is incomplete: check --name, --unit and --levels"
-	// An error about a user's exchange or its entry already names the cause.
+	// An error about a user's exchange or its entry objects already names the cause.
 	if !errors.Is(err, ladder.ErrTopologyMissing) || errors.Is(err, suggest.ErrUsersExchange) || strings.Contains(err.Error(), entry.ExchangeInfix) ||
 		strings.Contains(err.Error(), hint) {
 		return err

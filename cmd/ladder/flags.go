@@ -60,8 +60,8 @@ type ladderFlags struct {
 
 	invocation invocation `kong:"-"`
 
-	// configured holds the values that the environment and the file alone would give. The field is
-	// nil unless --format on the command line differs from the format in those sources.
+	// configured contains the values that the environment and the file alone would give. The field
+	// is nil unless --format on the command line differs from the format in those sources.
 	configured *ladderFlags `kong:"-"`
 
 	connectionHook func(*ladder.Connection) *ladder.Connection // lets tests redirect connections

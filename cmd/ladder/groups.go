@@ -62,7 +62,7 @@ func nonEmptyFailedQueues(r *ops.Report, only string) []ops.FailedQueue {
 	return all
 }
 
-// ofFailedQueues returns the groups of the failed queues that still have messages. The entry is nil
+// ofFailedQueues returns the groups of the failed queues that still have messages. The value is nil
 // for a queue that was not read.
 func (g *messageGroups) ofFailedQueues(r *ops.Report) map[string][]overview.Group {
 	all := map[string][]overview.Group{}

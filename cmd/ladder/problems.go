@@ -19,8 +19,9 @@ func hasFinding(findings []ops.Finding, code ops.Code) bool {
 	return slices.ContainsFunc(findings, func(f ops.Finding) bool { return f.Code == code })
 }
 
-// queueProblems describes the queues that stand still, have a backlog or hold back keys. These are
-// not among a report's findings, because "verify" must pass before the consumers have started.
+// queueProblems describes the queues that stand still, have a backlog or hold back customer keys.
+// These are not among a report's findings, because "verify" must pass before the consumers have
+// started.
 func (r *inspection) queueProblems(o *overview.Overview) (all []ops.Finding) {
 	hasJournal, now := r.journal != nil, r.Taken
 	if text := o.Waiting.StuckWarning; text != "" && r.Stuck == 0 && !r.Has(ops.Error) { // otherwise a finding says more

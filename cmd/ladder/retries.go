@@ -222,7 +222,8 @@ func (c *retriesHoldsCommand) Run(ctx context.Context, flags *ladderFlags, parse
 	queues := r.Holds(r.query)
 	keys, unrecorded := r.HeldKeys(r.query)
 	columns := []column{nameColumn("queue", 0), {title: "since"}, {isPipedOnly: true}, countColumn("consumers", 1), {title: "next probe"}, errorColumn}
-	// Scripts take each row of JSON or CSV for a whole queue, so they get keys only if they ask.
+	// Scripts take each row of JSON or CSV for a whole queue, so they get held-back customer keys
+	// only if they ask.
 	listKeys := c.Keys || len(keys) > 0 && !flags.wantsJSON() && !flags.wantsCSV()
 	if !listKeys || !c.Keys && len(queues) > 0 {
 		rows, err := listFormat[ops.Hold]{

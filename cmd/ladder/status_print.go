@@ -15,7 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// statusRows says how many entries each part of the status shows.
+// statusRows says how many items each part of the status shows.
 type statusRows struct{ problems, queues, reasons int }
 
 // print prints the status. On a terminal it shows as much as fits, unless all is true.
@@ -30,7 +30,7 @@ func (s *status) print(out io.Writer, all bool) error {
 	return s.printRows(out, rows, !all && screenOf(out).height > 0)
 }
 
-// fit adds entries to the parts in turn, while a line of the screen stays free for the prompt.
+// fit adds items to the parts in turn, while a line of the screen stays free for the prompt.
 func (s *status) fit(out io.Writer, most statusRows) statusRows {
 	rows := statusRows{min(most.problems, 1), min(most.queues, 5, screenOf(out).height/4), min(most.reasons, 1)}
 	add := func(n *int, limit int) {
@@ -55,7 +55,7 @@ func (s *status) fit(out io.Writer, most statusRows) statusRows {
 	return rows
 }
 
-// printRows prints the first entries of each part. If isBrief is true, it also cuts long texts.
+// printRows prints the first items of each part. If isBrief is true, it also cuts long texts.
 func (s *status) printRows(out io.Writer, rows statusRows, isBrief bool) error {
 	cut := func(text string) cell {
 		if isBrief {

@@ -23,12 +23,13 @@ import (
 )
 
 // A Cleanup deletes the objects that remain after a consumer's queue, the "target", was deleted.
-// One of them is the entry queue, or "entry", which buffered messages in front of the target. The
-// others are the entry's exchanges and the queue for the target's failed messages. The target can
-// also be a user's exchange.
+// One of them is the entry queue, which buffered messages in front of the target. The others are
+// the entry queue's exchanges and the queue for the target's failed messages. The target can also
+// be a user's exchange.
 //
 // RabbitMQ cannot delete a quorum queue "if empty", and its statistics lag. So a Cleanup unbinds
-// the unused entries, waits for fresh statistics, and deletes only objects that are still unused.
+// the unused entry queues, waits for fresh statistics, and deletes only objects that are still
+// unused.
 type Cleanup struct {
 	*broker.Client
 	Queues, Exchanges, Bindings []string // the objects that Run has deleted
@@ -39,7 +40,8 @@ type Cleanup struct {
 	listedAt time.Time
 }
 
-// Run deletes the leftovers. It restores the bindings of the entries that remain, even if ctx ends.
+// Run deletes the leftovers. It restores the bindings of the entry queues that remain, even if ctx
+// ends.
 func (c *Cleanup) Run(ctx context.Context) (err error) {
 	before, err := c.readSnapshot(ctx)
 	if err == nil {
@@ -119,7 +121,8 @@ func (c *Cleanup) readSnapshot(ctx context.Context) (*snapshot.Snapshot, error) 
 }
 
 // entryBindings returns the bindings of the delivery exchange by entry queue. An interrupted
-// [switchover] leaves bindings to a temporary "bypass" exchange, which count as the entry's too.
+// [switchover] leaves bindings to a temporary "bypass" exchange, which count as the entry queue's
+// too.
 func (c *Cleanup) entryBindings(s *snapshot.Snapshot) map[string][]management.Binding {
 	bindingsByEntry := map[string][]management.Binding{}
 	for _, b := range s.Bindings[c.Ladder.DeliveryExchange()] {
@@ -132,8 +135,8 @@ func (c *Cleanup) entryBindings(s *snapshot.Snapshot) map[string][]management.Bi
 	return bindingsByEntry
 }
 
-// unbindEntries unbinds the leftover entries. No retry is lost, because retries for a missing
-// target go to the parking queue whether or not the entry is bound.
+// unbindEntries unbinds the leftover entry queues. No retry is lost, because retries for a missing
+// target go to the parking queue whether or not the entry queue is bound.
 func (c *Cleanup) unbindEntries(ctx context.Context, s *session.Session, before *snapshot.Snapshot) error {
 	bindingsByEntry := c.entryBindings(before)
 	for _, e := range before.Leftovers.Entries {
@@ -177,9 +180,10 @@ func unbind(ch *amqp.Channel, b management.Binding) error {
 	return ch.QueueUnbind(b.Destination, b.Key, b.Source, amqp.Table(b.Arguments))
 }
 
-// targetExists reports whether an entry's target exists now. AMQP cannot check some targets,
+// targetExists reports whether an entry queue's target exists now. AMQP cannot check some targets,
 // for example if only a hash of the name is known. For these targets, targetExists lists all queues
-// through the management API. The list is cached for a second, because many entries may need it.
+// through the management API. The list is cached for a second, because many entry queues may need
+// it.
 func (c *Cleanup) targetExists(ctx context.Context, s *session.Session, names entry.Names) (bool, error) {
 	if names.Exchange() != "" { // an exchange counts only while it is bound to the ladder
 		bindings, err := c.Management.BindingsFrom(ctx, c.VHost, names.Link())
@@ -258,9 +262,10 @@ func (c *Cleanup) deleteEntries(ctx context.Context, s *session.Session, before,
 	return nil
 }
 
-// deleteEntry deletes an entry, and also the target's failed queue unless failed is "". The entry's
-// exchange goes first, because the broker refuses to delete it if a target is bound to it. The
-// entry queue goes last, so that the next cleanup finds the entry again after a failure.
+// deleteEntry deletes an entry queue with its exchanges, and also the target's failed queue unless
+// failed is "". The entry exchange goes first, because the broker refuses to delete it if a target
+// is bound to it. The entry queue goes last, so that the next cleanup finds it again after a
+// failure.
 func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e snapshot.LeftoverEntry, failed string) error {
 	name := e.Names.Queue()
 	err := s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, true, false) })
@@ -269,7 +274,7 @@ func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e snapsho
 	} else if err != nil {
 		return broker.WrapError(ctx, "delete exchange "+name, session.Explain(err))
 	}
-	delete(c.removedBindings, name) // never rebind: without its exchange, the entry cannot deliver
+	delete(c.removedBindings, name) // never rebind: without its exchange, the entry queue cannot deliver
 	if slices.Contains(e.Exchanges, name) {
 		c.Exchanges = append(c.Exchanges, name)
 	}
@@ -281,9 +286,10 @@ func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e snapsho
 	return c.deleteQueues(ctx, s, failed, e.Queue.Name)
 }
 
-// deleteExchangeEntry deletes the entry of a user's exchange, and the sink unless that is "".
+// deleteExchangeEntry deletes the entry objects of a user's exchange, and the sink unless that is
+// "".
 func (c *Cleanup) deleteExchangeEntry(ctx context.Context, s *session.Session, e snapshot.LeftoverEntry, sink string) error {
-	delete(c.removedBindings, e.Names.Queue()) // never rebind an entry that is partly deleted
+	delete(c.removedBindings, e.Names.Queue()) // never rebind entry objects that are partly deleted
 	if err := c.deleteExchanges(ctx, s, e.Exchanges); err != nil {
 		return err
 	}

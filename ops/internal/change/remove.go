@@ -42,7 +42,7 @@ func ListEntries(ctx context.Context, client *broker.Client) (queues, exchanges 
 	if err != nil {
 		return nil, nil, err
 	}
-	// These come after the entries' exchanges. Otherwise a message could reach only the sink.
+	// These come after the entry exchanges. Otherwise a message could reach only the sink.
 	onward, err := list("exchanges", all.Fork(), all.Link())
 	if err != nil {
 		return nil, nil, err

@@ -25,8 +25,8 @@ type lastBatch struct{ number, offset int64 }
 // A View is a snapshot of an Index. Later batches do not change it.
 type View struct {
 	// Actions has the latest note of each action, and Holds that of each circuit-breaker trip that
-	// has not ended. The key is the note's Ref, which all notes about one action or trip share.
-	// Holds also has each consumer's latest note about its busy keys.
+	// has not ended. The map key is the note's Ref, which all notes about one action or trip share.
+	// Holds also has each consumer's latest note about its busy customer keys.
 	Actions, Holds map[string]Event
 	Gaps           []Gap
 

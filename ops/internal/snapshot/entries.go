@@ -17,22 +17,24 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// Entries describes the ladder's entry queues. An entry queue ("entry") buffers due messages in
-// front of one consumer's queue (the "target"), so that a full target does not block the levels.
+// Entries describes the ladder's entry queues. An entry queue buffers due messages in front of one
+// consumer's queue (the "target"), so that a full target does not block the levels.
 type Entries struct {
 	Queues     map[entry.Names]management.Queue
-	BacklogAge map[entry.Names]time.Duration // how long each entry's messages have waited
-	// Switching has the entries with an unfinished switchover. In a switchover, an operator moves
-	// bindings from the target to the entry, or back. The value is true while the switchover runs,
-	// and false if it was interrupted.
+	BacklogAge map[entry.Names]time.Duration // how long each entry queue's messages have waited
+	// Switching has the entry queues with an unfinished switchover. In a switchover, an operator
+	// moves bindings from the target to the entry queue, or back. The value is true while the
+	// switchover runs, and false if it was interrupted.
 	Switching   map[entry.Names]bool
 	IsolatesNew bool // new queues get all their messages through an entry queue from the start
-	// Exchanges has the sorted names of the users' exchanges that have an entry, or a part of one.
+	// Exchanges has the sorted names of the users' exchanges that have some or all of their entry
+	// objects.
 	Exchanges []string
 }
 
-// entryOfBinding returns the entry that a binding leads to. During a switchover, bindings lead to
-// the entry's temporary bypass exchange. These bindings count as leading to the entry.
+// entryOfBinding returns the entry queue that a binding leads to. During a switchover, bindings
+// lead to the entry queue's temporary bypass exchange. These bindings count as leading to the entry
+// queue.
 func entryOfBinding(ladderName string, b management.Binding) (entry.Names, bool) {
 	name := b.Destination
 	if b.DestinationType == "exchange" {
@@ -74,7 +76,7 @@ func readEntries(ctx context.Context, client *broker.Client, s *Snapshot) error 
 	return readBacklogAges(ctx, client, s, s.NonEmptyEntries())
 }
 
-// readFullestEntries reads only the fullest entries, because each entry takes three requests.
+// readFullestEntries reads only the fullest entry queues, because each takes three requests.
 func readFullestEntries(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	fullest := s.NonEmptyEntries()
 	fullest = fullest[:min(len(fullest), broker.MaxConcurrency)]
@@ -114,7 +116,7 @@ func readMarkers(ctx context.Context, client *broker.Client, s *Snapshot) error 
 	return nil
 }
 
-// readEntryTargets reads the entries' outgoing bindings and their target queues.
+// readEntryTargets reads the entry exchanges' outgoing bindings and their target queues.
 func readEntryTargets(ctx context.Context, client *broker.Client, s *Snapshot, entries []entry.Names) error {
 	var exchanges, queues []string
 	for _, names := range entries {
@@ -134,13 +136,13 @@ func readEntryTargets(ctx context.Context, client *broker.Client, s *Snapshot, e
 	return broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), queues))
 }
 
-// BoundTarget returns the target queue that an entry's exchange has a binding to, or "".
+// BoundTarget returns the target queue that an entry exchange has a binding to, or "".
 func (s *Snapshot) BoundTarget(names entry.Names) string {
 	return findTarget(s.Bindings[names.Queue()], names)
 }
 
-// ExpectedTarget returns the queue that an entry should deliver to, even if the binding is missing.
-// It returns "" if only a hash of the queue's name is known.
+// ExpectedTarget returns the queue that an entry queue should deliver to, even if the binding is
+// missing. It returns "" if only a hash of the target's name is known.
 func (s *Snapshot) ExpectedTarget(names entry.Names) string {
 	if queue := cmp.Or(names.Target(), s.BoundTarget(names)); queue != "" {
 		return queue
@@ -157,7 +159,7 @@ func findTarget(bindings []management.Binding, names entry.Names) string {
 	return ""
 }
 
-// NonEmptyEntries returns the entries that have messages, the fullest first.
+// NonEmptyEntries returns the entry queues that have messages, the fullest first.
 func (s *Snapshot) NonEmptyEntries() []entry.Names {
 	held := func(names entry.Names) int64 { return s.Entries.Queues[names].Held() }
 	all := slices.DeleteFunc(slices.Collect(maps.Keys(s.Entries.Queues)), func(names entry.Names) bool { return held(names) == 0 })
@@ -187,7 +189,7 @@ func readBacklogAges(ctx context.Context, client *broker.Client, s *Snapshot, en
 	return broker.Concurrently(calls)
 }
 
-// backlogAge returns a lower bound of the age of an entry's backlog, up to an hour.
+// backlogAge returns a lower bound of the age of an entry queue's backlog, up to an hour.
 func backlogAge(ctx context.Context, client *broker.Client, queue string) (time.Duration, error) {
 	_, lengths, err := fetchHistory(ctx, client, queue, func(past []management.Sample) bool {
 		return stallDuration(past).Milliseconds() == past[0].At-past[len(past)-1].At
@@ -195,9 +197,9 @@ func backlogAge(ctx context.Context, client *broker.Client, queue string) (time.
 	return max(0, stallDuration(lengths)-2*HistoryInterval), err // the first and last sample times are rounded
 }
 
-// stallDuration returns how long an entry has been non-empty without becoming shorter. It ignores
-// about one decrease per workerRetryInterval: a blocked dead-letter worker retries that often, and
-// then delivers only as many messages as fit into the target.
+// stallDuration returns how long an entry queue has been non-empty without becoming shorter. It
+// ignores about one decrease per workerRetryInterval: a blocked dead-letter worker retries that
+// often, and then delivers only as many messages as fit into the target.
 func stallDuration(lengths []management.Sample) (age time.Duration) {
 	var nextFall time.Duration
 	for i, l := range lengths {
@@ -217,8 +219,9 @@ func stallDuration(lengths []management.Sample) (age time.Duration) {
 // workerRetryInterval is the default of RabbitMQ's dead_letter_worker_publisher_confirm_timeout.
 const workerRetryInterval = 3 * time.Minute
 
-// IsEntryStuck reports whether an entry's messages are stuck. A busy entry always has a few, so
-// they count as stuck only if the backlog is old or has a visible cause, such as a full target.
+// IsEntryStuck reports whether an entry queue's messages are stuck. A busy entry queue always has a
+// few, so they count as stuck only if the backlog is old or has a visible cause, such as a full
+// target.
 func (s *Snapshot) IsEntryStuck(names entry.Names) bool {
 	age, q := s.Entries.BacklogAge[names], s.Entries.Queues[names]
 	// An exchange may route no delayed message to its full subscriber, so it needs more evidence.
@@ -227,7 +230,7 @@ func (s *Snapshot) IsEntryStuck(names entry.Names) bool {
 		age > workerRetryInterval || age >= time.Minute && q.Held() >= WorkerPrefetch || age >= MediumWindow && slices.ContainsFunc(s.targetsOf(names), s.CanBeFull)
 }
 
-// EntryMayBeStuck reports whether an entry's messages are too old or too many to be just in
+// EntryMayBeStuck reports whether an entry queue's messages are too old or too many to be just in
 // transit. Checking only the backlog's age would miss some cases, because that age can restart when
 // the dead-letter worker delivers a few messages.
 func (s *Snapshot) EntryMayBeStuck(names entry.Names) bool {

@@ -116,7 +116,7 @@ func (s *Snapshot) Reachable(from ...string) (exchanges, queues []string) {
 	return exchanges, slices.Compact(queues)
 }
 
-// targetsOf returns the queues that an entry delivers to. A missing queue is the zero Queue.
+// targetsOf returns the queues that an entry queue delivers to. A missing queue is the zero Queue.
 func (s *Snapshot) targetsOf(names entry.Names) (targets []management.Queue) {
 	if names.Exchange() == "" {
 		return []management.Queue{s.Queue[s.BoundTarget(names)]}
@@ -128,7 +128,7 @@ func (s *Snapshot) targetsOf(names entry.Names) (targets []management.Queue) {
 	return targets
 }
 
-// RefusingTargets returns the queues behind an entry that are full or down, as texts such as
+// RefusingTargets returns the queues behind an entry queue that are full or down, as texts such as
 // "orders (full)".
 func (s *Snapshot) RefusingTargets(names entry.Names) (refusing []string) {
 	for _, q := range s.targetsOf(names) {

@@ -20,15 +20,15 @@ import (
 // They never include queues with messages, or the exchanges that record a pause.
 type Leftovers struct {
 	Entries []LeftoverEntry // sorted by name
-	// Failed has the unused "*.failed" queue of each leftover entry that has one. Such a queue can
+	// Failed has the unused "*.failed" queue of each LeftoverEntry that has one. Such a queue can
 	// still be in use: "payments-v2" may have replaced "payments" but kept "payments.failed".
 	Failed map[entry.Names]management.Queue
 	// DeadEnds has the delivery exchange's bindings for short-lived queues that are gone.
 	DeadEnds []management.Binding
 }
 
-// A LeftoverEntry has the remaining objects of an entry queue. An entry queue ("entry") buffers due
-// messages in front of a consumer's queue.
+// A LeftoverEntry has the remaining objects of an entry queue. An entry queue buffers due messages
+// in front of a consumer's queue.
 type LeftoverEntry struct {
 	Names     entry.Names
 	Queue     management.Queue // has no Name if the entry queue does not exist
@@ -88,8 +88,8 @@ func findLeftovers(ctx context.Context, client *broker.Client, s *Snapshot) erro
 
 func sourceQueueOf(failed string) string { return strings.TrimSuffix(failed, ladder.FailedQueue("")) }
 
-// leftoverFailedQueues returns the "*.failed" queues of the leftover entries. It omits a queue that
-// may still be in use after a rename. For example, it omits "payments.failed" if there is a
+// leftoverFailedQueues returns the "*.failed" queues of the leftover entry queues. It omits a queue
+// that may still be in use after a rename. For example, it omits "payments.failed" if there is a
 // permanent queue "payments-v2" but no "payments-v2.failed".
 func (s *Snapshot) leftoverFailedQueues(l *ladder.Ladder, failed map[string]management.Queue) (left []management.Queue) {
 	gone := map[entry.Names]bool{}
@@ -113,8 +113,8 @@ func isIdle(q management.Queue) bool {
 	return optional.OrZero(q.Messages)+q.Held()+optional.OrZero(q.Consumers) == 0 && (q.State == "" || q.State == "running" || q.State == "idle")
 }
 
-// listEntryObjects returns every entry that still has its queue or one of its exchanges. It omits
-// an entry that is still bound to a user's exchange.
+// listEntryObjects returns the entry objects of each target that still has its entry queue or one
+// of that queue's exchanges. It omits entry objects that are still bound to a user's exchange.
 func listEntryObjects(ctx context.Context, client *broker.Client, s *Snapshot) (map[entry.Names]LeftoverEntry, error) {
 	entries := map[entry.Names]LeftoverEntry{}
 	if !broker.HasEntries(client.Ladder) {
