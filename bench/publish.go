@@ -13,7 +13,7 @@ import (
 
 // publish measures the rate of confirmed messages: with the Publisher in several ways, and with
 // amqp091-go alone and the same number of outstanding confirms. All variants use the same queues
-// and keys.
+// and routing keys.
 func publish(ctx context.Context, l *lab) (_ *section, err error) {
 	ours, err := ladder.New(ladder.Config{Name: "publish", Levels: 12})
 	if err != nil {

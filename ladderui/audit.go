@@ -60,8 +60,9 @@ func (r *request) writeJournalError() {
 	}
 }
 
-// describeMessage describes the message with key k for the audit log. It scans the queue to find
-// the message's ID, because the key has only a hash of the ID. Without a journal it returns "".
+// describeMessage describes the message that k identifies, for the audit log. It scans the queue to
+// find the message's ID, because a messageKey has only a hash of the ID. Without a journal it
+// returns "".
 func (h *handler) describeMessage(r *request, q queue, k messageKey) string {
 	ctx, end := r.detachedContext()
 	defer end()

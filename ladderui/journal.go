@@ -17,8 +17,8 @@ import (
 // These constants limit the lists on the pages for retries and history, but not the CSV downloads.
 const notesPerPage, maxNotePages = 50, 200
 
-// A noteSearch holds the URL parameters that select journal notes. A note records one event, such
-// as a failed attempt to handle a message.
+// A noteSearch contains the URL parameters that select journal notes. A note records one event,
+// such as a failed attempt to handle a message.
 type noteSearch struct {
 	Page                   string
 	Queue, Group, Text, ID string
@@ -69,8 +69,8 @@ type keyLink struct {
 	URL    template.URL
 }
 
-// KeyLink returns the link that narrows the list to one key. From one message, the link leads to
-// all messages with the key.
+// KeyLink returns the link that narrows the list to one customer key. From one message, the link
+// leads to all messages with the key.
 func (s noteSearch) KeyLink(key string) keyLink {
 	return keyLink{strconv.Quote(key), s.Link(s.Page, "for-key", strconv.Quote(key), "id", "")}
 }
@@ -145,10 +145,11 @@ type retryingPage struct {
 	FirstKeys, MoreKeys []ops.HeldKey
 	TotalKeys           int
 	UnrecordedKeys      map[string]int // by queue
-	Busy                []string       // a sentence for each queue with busy keys
+	Busy                []string       // a sentence for each queue with busy customer keys
 }
 
-// The page lists up to maxListedKeys held keys, and collapses those after the first maxVisibleKeys.
+// The page lists up to maxListedKeys held-back customer keys, and collapses those after the first
+// maxVisibleKeys.
 const maxVisibleKeys, maxListedKeys = 10, 500
 
 // readJournalForPage reads the journal. If the ladder has no journal, the method writes

@@ -35,7 +35,7 @@ type listPage struct {
 	// From and To are the positions of the first and last row in the whole list, counted from 1.
 	From, To          int
 	Previous, Next    template.URL
-	scanAll, afterKey string // URL parameters: "all" scans the whole queue; "after" is the previous page's last key
+	scanAll, afterKey string // URL parameters: "all" scans the whole queue; "after" is the previous page's last messageKey
 }
 
 // A messageRow is a message in the list. To save memory, it keeps only a preview of the body.
@@ -81,7 +81,8 @@ func (h *handler) showMessages(r *request) (any, error) {
 	return page, err
 }
 
-// fillListPage scans the queue to fill the page. It keeps only the keys of messages on other pages.
+// fillListPage scans the queue to fill the page. It keeps only the messageKeys of messages on other
+// pages.
 func (h *handler) fillListPage(r *request, page *listPage) (err error) {
 	after, paged := parseKey(page.afterKey)
 	whole := page.scanAll != "" || page.Selection.HasFilter()
@@ -130,7 +131,7 @@ func insertIfOldest(page []messageRow, m message, unroutable bool) []messageRow 
 	return page[:min(len(page), messagesPerPage)]
 }
 
-// paginate sets From, To, Previous and Next, given the keys of all selected messages.
+// paginate sets From, To, Previous and Next, given the messageKeys of all selected messages.
 func (p *listPage) paginate(keys []messageKey) {
 	if len(keys) == 0 {
 		return

@@ -60,7 +60,7 @@ func (l *listing) selectedDestinations() []string {
 }
 
 // fill fills the page, one destination after another. The callback adds a destination's rows to the
-// page, and returns the keys of those rows.
+// page, and returns the timer keys or schedule keys of those rows.
 func (l *listing) fill(add func(destination string, options timer.ListOptions) ([]string, error)) error {
 	room := keysPerPage
 	for _, destination := range l.selectedDestinations() {

@@ -32,7 +32,7 @@ type message struct {
 	ContentType, Encoding  string
 	Origin                 sheet.Origin // set only for failed messages
 	QuotedKey              string       // the routing key, only of a parked message for an exchange
-	ForKey                 string       // the consumer's key in quotes, only of a failed message that has one
+	ForKey                 string       // the customer key in quotes, only of a failed message that has one
 
 	headers      amqp.Table
 	body         []byte // possibly compressed; see decodeBody
@@ -40,8 +40,8 @@ type message struct {
 }
 
 // A messageKey identifies a message within its queue, and sorts messages by time. Identical
-// messages share a key. A position cannot serve as the key, because RabbitMQ can reorder requeued
-// messages.
+// messages share a messageKey. A position cannot serve as the key, because RabbitMQ can reorder
+// requeued messages.
 type messageKey struct {
 	unixMilli int64 // when the message last failed, or when a parked message was due
 	hash      uint64
@@ -81,7 +81,7 @@ func newParkedMessage(p ops.Parked) message {
 }
 
 // withKey returns m with Key set. The hash covers every searchable field, so messages that
-// share a key always match the same searches.
+// share a messageKey always match the same searches.
 func (m message) withKey(correlationID string) message {
 	m.Key = messageKey{m.Last.UnixMilli(), hash(m.body, m.MessageID, correlationID, m.Destination+m.QuotedKey, m.Encoding, fmt.Sprint(m.headers))}
 	return m

@@ -156,7 +156,7 @@ func newHandler(config Config) (*handler, error) {
 }
 
 // optionalDataTimeout limits the wait for data that a page can do without. For example, an
-// unresponsive database must not hold up the findings about the broker.
+// unresponsive database must not delay the findings about the broker.
 const optionalDataTimeout = 3 * time.Second
 
 // databaseTimeout limits a GET request for a page of timers or schedules.

@@ -27,7 +27,7 @@ const (
 // form that an earlier version rendered.
 var verbsByFormValue = map[string]string{verbReplay: verbReplay, verbDrop: verbDrop, "retry": verbReplay, "send": verbReplay, "delete": verbDrop}
 
-// A messageAction is a request to replay or drop the messages with the given keys.
+// A messageAction is a request to replay or drop the messages with the given messageKeys.
 type messageAction struct {
 	verb string
 	keys []messageKey
@@ -39,7 +39,8 @@ type messageAction struct {
 }
 
 // pressedButton returns the verb and the scope of the button that submitted a message list. The
-// scope is "all", "selected" (the messages with ticked checkboxes) or the key of one message.
+// scope is "all", "selected" (the messages with ticked checkboxes) or the messageKey of one
+// message.
 func pressedButton(r *request) (verb, scope string) {
 	verb, scope, _ = strings.Cut(r.PostForm.Get("do"), " ")
 	return verbsByFormValue[verb], scope
@@ -165,8 +166,8 @@ func (r *request) startCountdown(action messageAction) (stop func()) {
 	}
 }
 
-// pendingKeys holds the keys that a scan has yet to find. Each key has a count, because identical
-// messages share a key.
+// pendingKeys holds the messageKeys that a scan has yet to find. Each key has a count, because
+// identical messages share a key.
 type pendingKeys map[messageKey]int
 
 func newPendingKeys(keys []messageKey) pendingKeys {

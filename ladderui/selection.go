@@ -49,8 +49,9 @@ func parseSelection(r *request) (s selection, err error) {
 	return s, err
 }
 
-// parseForKey returns the consumer's key that the request selects, or "" and nil. Links and forms
-// carry the key in quotes, because pageURL drops empty values and browsers change line breaks.
+// parseForKey returns the customer key (ConsumerConfig.Key) that the request selects, or "" and
+// nil. Links and forms carry the key in quotes, because pageURL drops empty values and browsers
+// change line breaks.
 func parseForKey(r *request) (quoted string, key *string) {
 	text := r.FormValue("for-key")
 	if !r.Form.Has("for-key") {
@@ -76,7 +77,7 @@ func toAbsoluteTime(typed string, zone *time.Location) string {
 	return at.In(zone).Format(commandline.WithOffset)
 }
 
-// HasFilter reports whether the user searches by key, text or time.
+// HasFilter reports whether the user searches by customer key, text or time.
 func (s selection) HasFilter() bool { return s.ForKey+s.Text+s.Except+s.Since+s.Until != "" }
 
 // Link returns the URL of a page with the selection. Further arguments are name-value pairs that

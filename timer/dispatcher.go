@@ -292,7 +292,7 @@ func (d *dispatcher) logFailure(ctx context.Context, o outcome) {
 	d.logger.WarnContext(ctx, "timer relay: publishing failed, retrying", details...)
 }
 
-// outcomeColumns holds outcomes as one array for each column, which is how deleteSentSQL and
+// outcomeColumns contains outcomes as one array for each column, which is how deleteSentSQL and
 // recordFailedSQL take them.
 type outcomeColumns struct {
 	destinations, keys, ids, errors []string

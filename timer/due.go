@@ -28,7 +28,7 @@ type Filter struct {
 
 // DueOptions selects a page of [Timers.ListDue]. Its zero value selects the first page.
 type DueOptions struct {
-	// After is the last entry of the previous page. Only its Due, Destination, Key and MessageID
+	// After is the last timer of the previous page. Only its Due, Destination, Key and MessageID
 	// matter, and the timer need not exist any more. The zero value selects the first page.
 	After DueEntry
 	// Limit is the number of timers on a page. Defaults to 100.

@@ -19,8 +19,8 @@ const exchangePrefix = "exchange.#."
 // sees the exchange and the routing key, which is also its Delivery.Destination.
 //
 // The rules of [ladder.PublisherConfig].Exchange apply, so a message that matches no binding is
-// dropped. If the name or the key is invalid for every ladder, the methods of [Timers] return
-// [ladder.ErrInvalidDestination]. While the exchange is missing, relays keep trying.
+// dropped. If the name or the routing key is invalid for every ladder, the methods of [Timers]
+// return [ladder.ErrInvalidDestination]. While the exchange is missing, relays keep trying.
 //
 // Upgrade all relays first. A relay from before this function cannot send such a timer, and leaves
 // it in the database, usually as unsendable.

@@ -18,7 +18,8 @@ import (
 // The error names the field and the rule.
 var ErrInvalidSchedule = errors.New("ladder: invalid schedule")
 
-// maxScheduleKeyBytes leaves room for the timestamp that is appended to form the key of each run.
+// maxScheduleKeyBytes leaves room for the timestamp that is appended to form the timer key of each
+// run.
 const maxScheduleKeyBytes = 230
 
 // Recurring is a schedule: a message to publish again and again. Each of these messages is a run,

@@ -56,7 +56,7 @@ func manualRun(times cron.Schedule, now time.Time) run {
 	return run{due: now, from: now, until: now, next: times.Next(now)}
 }
 
-// key returns the key under which [Timers.List] shows the run until it is sent.
+// key returns the timer key under which [Timers.List] shows the run until it is sent.
 func (r run) key(schedule string) string { return schedule + "@" + r.due.UTC().Format(time.RFC3339) }
 
 func (r run) headers(schedule string) map[string]string {

@@ -48,7 +48,7 @@ type Message struct {
 
 	// Send sets the following fields.
 
-	// Exchange and Key are what Path.Route returned for the last attempt.
+	// Exchange and Key, the routing key, are what Path.Route returned for the last attempt.
 	Exchange, Key string
 	// Attempts is the number of times the message was handed to a connection.
 	Attempts int

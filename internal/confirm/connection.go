@@ -158,7 +158,7 @@ func (c *connection) channelFor(m *Message) *publishChannel {
 // that the broker is likely to refuse. The rest are overflow channels, shared by further exchanges.
 func (c *connection) maxDedicatedChannels() int { return (c.maxChannels - 1) / 2 }
 
-// overflowKey maps key to a shared channel, for use when all dedicated channels are taken.
+// overflowKey maps a channelKey to a shared channel, for use when all dedicated channels are taken.
 func (c *connection) overflowKey(key channelKey) channelKey {
 	if key.isolated {
 		return quarantineKey

@@ -384,7 +384,7 @@ type returnTracker struct {
 	counts  map[returnKey]int
 }
 
-// A returnKey identifies a message in flight. Two attempts with equal keys have sent the same
+// A returnKey identifies a message in flight. Two attempts with equal returnKeys have sent the same
 // message by the same route, so it does not matter which of them takes the return.
 type returnKey struct{ id, exchange, key string }
 

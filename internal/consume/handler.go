@@ -16,8 +16,8 @@ type ReceiveFunc func(*amqp.Delivery) Message
 // A Message is a parsed delivery. Exactly one of Handle, Defer and MoveToBack is called, unless the
 // message is requeued. Each of the three acks or nacks the message.
 type Message interface {
-	// Key is called first if messages have keys. deferredUntil is zero unless the message returns
-	// from a deferral.
+	// Key is called first if messages have customer keys. deferredUntil is zero unless the message
+	// returns from a deferral.
 	Key() (key string, deferredUntil time.Time)
 	// Handle calls the user's handler. It releases the slot when the next handler may start.
 	Handle(contexts Lifetimes, permit gate.Permit, slot *Slot)
@@ -54,7 +54,7 @@ type Worker struct {
 }
 
 // Handle handles and settles one message. The gate must have a permit available. Handle returns
-// true if the message was deferred because its key is held.
+// true if the message was deferred because its customer key is held back.
 func (w Worker) Handle(ctx context.Context, raw amqp.Delivery) (deferred bool) {
 	m, contexts := w.Receive(&raw), Lifetimes{Running: ctx, Channel: ctx, Sending: ctx, Handling: ctx}
 	scheduler := gate.NewScheduler[Message](w.Gate, 0)

@@ -8,8 +8,9 @@ import (
 	"github.com/rabbitladder/ladder/internal/gate"
 )
 
-// If messages have keys, they pass through a gate.Scheduler between their delivery and their
-// handler. Messages in the scheduler are unstarted, like any others that were prefetched.
+// If messages have customer keys (ConsumerConfig.Key), they pass through a gate.Scheduler between
+// their delivery and their handler. Messages in the scheduler are unstarted, like any others that
+// were prefetched.
 
 // A wakeup makes subscription.next return errWoken. The zero value never does.
 type wakeup struct {
@@ -28,7 +29,7 @@ func (c *Subscriber) looksAhead(s *subscription) bool {
 	return c.config.ByKey && c.config.Concurrency > 1 && s.prefetch > c.config.Concurrency+1
 }
 
-// nextByKey is like nextInOrder. Meanwhile, it defers messages whose keys are held or busy.
+// nextByKey is like nextInOrder. Meanwhile, it defers messages whose keys are held back or busy.
 func (c *Subscriber) nextByKey(ctx context.Context, s *subscription) (job, gate.Permit, error) {
 	for {
 		if ok, err := c.awaitStart(ctx, s, false); !ok {

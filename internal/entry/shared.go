@@ -5,7 +5,7 @@ import "strings"
 // Short-lived queues share one entry queue. The file temporary.go in the root package shows how the
 // objects that this file names are connected.
 
-// SharedInfix follows the ladder's name in the names of the shared entry's objects.
+// SharedInfix follows the ladder's name in the names of the shared entry objects.
 const SharedInfix = Infix + "-shared"
 
 // SharedQueue names the shared entry queue. The exchange that routes from that queue to the

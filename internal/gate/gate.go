@@ -2,7 +2,8 @@
 // a circuit breaker, which trips when handlers report that a dependency is down. A tripped breaker
 // lets only single messages through, called probes, to test whether the dependency is back.
 //
-// If messages have keys, each key has its own breaker, and a [Scheduler] shares out the handlers.
+// If messages have customer keys (ConsumerConfig.Key), each key has its own breaker, and a
+// [Scheduler] shares out the handlers. In this package, "key" always means a customer key.
 //
 // The package does no I/O, so it also runs on a virtual clock.
 package gate
@@ -31,7 +32,7 @@ type Config struct {
 	OnReset          func(h Hold, lasted time.Duration, why string)
 }
 
-// A Hold describes a tripped breaker.
+// A Hold describes a tripped breaker, which holds back a whole queue or one customer key.
 type Hold struct {
 	Key              string // empty for the breaker of a whole queue, but a key can be empty too
 	Since, NextProbe time.Time

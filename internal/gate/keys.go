@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// If a consumer's messages have keys, each key has its own breaker, and the keys share the
+// If a consumer's messages have customer keys, each key has its own breaker, and the keys share the
 // handlers. This file decides whether a key may start another handler.
 
 const (
@@ -76,7 +76,7 @@ func (k *keyState) usage() usage {
 	return usage{all: k.running}
 }
 
-// A keyTable has the keys that are running or held, and up to maxIdleKeys others.
+// A keyTable has the keys that are running or held back, and up to maxIdleKeys others.
 type keyTable struct {
 	concurrency int
 	byName      map[string]*keyState

@@ -8,9 +8,10 @@ import (
 	"time"
 )
 
-// The scheduler is fair queuing with a small buffer, like fq_codel. The key with the fewest running
-// calls starts first, and among those the key that has used the least handler time. If the buffer
-// overflows, the longest queue gives up a message, which is deferred instead of dropped.
+// The scheduler is fair queuing with a small buffer, like fq_codel. The customer key with the
+// fewest running calls starts first, and among those the key that has used the least handler time.
+// If the buffer overflows, the longest queue gives up a message, which is deferred instead of
+// dropped.
 
 const (
 	// A key is busy if it is failing or stalled, uses the ladder, or has more than maxLightWork behind
@@ -22,9 +23,10 @@ const (
 	maxCrowd        = 500                   // limits the time for a step, which looks at all waiting keys
 )
 
-// A Scheduler keeps the messages that a subscription has received, by key. It decides which starts
-// next, and which is deferred so that the broker can deliver others. T is the type of a message.
-// A Scheduler is not safe for concurrent use. Dropping it leaves nothing behind in the gate.
+// A Scheduler keeps the messages that a subscription has received, by customer key. It decides
+// which starts next, and which is deferred so that the broker can deliver others. T is the type of
+// a message. A Scheduler is not safe for concurrent use. Dropping it leaves nothing behind in the
+// gate.
 type Scheduler[T any] struct {
 	gate             *Gate
 	queues           []*keyQueue[T] // none is empty
@@ -44,7 +46,7 @@ type waiting[T any] struct {
 	since, deferredUntil time.Time
 }
 
-// NewScheduler returns a scheduler that defers above capacity messages, and can hold twice as many.
+// NewScheduler returns a scheduler that defers above capacity messages, and can keep twice as many.
 func NewScheduler[T any](g *Gate, capacity int) *Scheduler[T] {
 	return &Scheduler[T]{gate: g, capacity: capacity, crowd: min(max(capacity*7/5, g.config.Concurrency-1), maxCrowd)}
 }
@@ -93,8 +95,9 @@ type Step[T any] struct {
 	Changed <-chan struct{}
 }
 
-// Next returns the next step. A message that cannot start is deferred if its key is held, if it has
-// waited for maxWait and its key is busy, or if too many wait. If maxWait is 0, all are deferred.
+// Next returns the next step. A message that cannot start is deferred if its key is held back, if
+// it has waited for maxWait and its key is busy, or if too many wait. If maxWait is 0, all are
+// deferred.
 func (s *Scheduler[T]) Next(maxWait time.Duration) Step[T] {
 	if s.length == 0 {
 		return Step[T]{Action: Receive, Wait: UnknownWait}
@@ -124,7 +127,7 @@ func (s *Scheduler[T]) Next(maxWait time.Duration) Step[T] {
 }
 
 // Start removes the message that starts next, and ties a granted permit to its key. Release the
-// returned permit when the handler ends. If the key was held while the caller waited for the
+// returned permit when the handler ends. If the key was held back while the caller waited for the
 // permit, Start returns the zero Permit, and the caller must refund its own.
 func (s *Scheduler[T]) Start(permit Permit) (message T, _ Permit) {
 	g := s.gate
@@ -197,7 +200,7 @@ func (s *Scheduler[T]) nextToDefer(now time.Time, maxWait time.Duration) (longes
 		if q.key.busy {
 			wait = min(wait, maxWait-now.Sub(q.messages[0].since))
 		}
-		// During a probe, the key's other messages may wait here, because the hold could be over.
+		// During a probe, the key's other messages may wait here, because the outage could be over.
 		if wait <= 0 || q.key.breaker.nextProbeAt.After(now) {
 			return q, 0, 0
 		}

@@ -51,7 +51,8 @@ const (
 	Replayed  Kind = "replayed"
 	Corrected Kind = "corrected"
 	Dropped   Kind = "dropped"
-	// Deferred means that a retry has arrived, and now waits because its key is held or busy.
+	// Deferred means that a retry has arrived, and now waits because its customer key is held back or
+	// busy.
 	Deferred Kind = "deferred"
 )
 
@@ -61,9 +62,9 @@ const (
 	// Holding is repeated every HoldingInterval, so that readers notice if the consumer has died.
 	Holding  Kind = "holding"
 	Released Kind = "released"
-	// KeyHolding and KeyReleased are the same for one key. They are separate kinds so that older
-	// readers don't report the whole queue as held. In a KeyHolding note, Count is the number of
-	// further keys that the consumer holds back without recording them.
+	// KeyHolding and KeyReleased are the same for one customer key. They are separate kinds so that
+	// older readers don't report the whole queue as held back. In a KeyHolding note, Count is the
+	// number of further keys that the consumer holds back without recording them.
 	KeyHolding  Kind = "key-holding"
 	KeyReleased Kind = "key-released"
 	// An Acted note records an operator's action, and replaces an earlier note with the same Ref.
@@ -92,16 +93,17 @@ type Note struct {
 	// operator's action. Since is when the trip or the action began.
 	Ref   string `json:"ref,omitempty"`
 	Since int64  `json:"since,omitempty"`
-	// Key is the key that is held, or the message's key. In a note about a message, EmptyKey tells
-	// the empty key from no key.
+	// Key is the customer key that is held back, or the message's key. In a note about a message,
+	// EmptyKey tells the empty key from no key.
 	Key      string `json:"key,omitempty"`
 	EmptyKey bool   `json:"empty_key,omitempty"`
 	// LastError is the error that has set the next probe's time.
 	LastError string `json:"last_error,omitempty"`
-	// Busy has a consumer's largest busy keys, each with the number of its messages that wait in
-	// the ladder. Count is the number of further keys, and MoreWaiting the number of their messages.
-	// Such a note replaces the last one with its Ref, and a note without Busy ends the series. The
-	// kind is Released, which older readers ignore. They would warn about an unknown kind.
+	// Busy has a consumer's largest busy customer keys, each with the number of its messages that
+	// wait in the ladder. Count is the number of further keys, and MoreWaiting the number of their
+	// messages. Such a note replaces the last one with its Ref, and a note without Busy ends the
+	// series. The kind is Released, which older readers ignore. They would warn about an unknown
+	// kind.
 	Busy        map[string]int `json:"busy,omitempty"`
 	MoreWaiting int            `json:"more_waiting,omitempty"`
 
@@ -113,7 +115,7 @@ type Note struct {
 	Unfinished bool   `json:"unfinished,omitempty"`
 }
 
-// SetKey sets the key of a note about a message.
+// SetKey sets the customer key of a note about a message.
 func (n *Note) SetKey(key string) { n.Key, n.EmptyKey = key, key == "" }
 
 // MaxText is the maximum length in bytes of each string in a note.

@@ -31,7 +31,7 @@ var backoff = await.Backoff{Initial: 250 * time.Millisecond, Max: 30 * time.Seco
 // HoldingInterval is how often a consumer with a tripped circuit breaker repeats its Holding note.
 const HoldingInterval = time.Minute
 
-// BusyInterval is how often a consumer with busy keys repeats its note about them.
+// BusyInterval is how often a consumer with busy customer keys repeats its note about them.
 const BusyInterval = 10 * time.Second
 
 // A Transport sends batches to the stream. [Sender] implements it.
@@ -250,7 +250,7 @@ const (
 	maxBatches = 128
 )
 
-// A buffer holds journal notes until they are sent. When it is full, it drops the oldest batch,
+// A buffer keeps journal notes until they are sent. When it is full, it drops the oldest batch,
 // because the newest notes describe the retries that are still waiting.
 type buffer struct {
 	mu      sync.Mutex
@@ -258,7 +258,7 @@ type buffer struct {
 	dropped int
 }
 
-// An encodedBatch holds count notes, each as a line of JSON.
+// An encodedBatch contains count notes, each as a line of JSON.
 type encodedBatch struct {
 	text  []byte
 	count int
@@ -316,7 +316,7 @@ type Writers struct {
 	shared map[Key]*connpool.Shared[*Writer]
 }
 
-// A Key identifies a shared writer.
+// A Key identifies a shared writer. It has nothing to do with a customer key.
 type Key struct {
 	Stream  string
 	Passive bool

@@ -21,7 +21,7 @@ const (
 	needsPolicymaker = "a user with the tag policymaker or administrator"
 )
 
-// A Definition has the keys and values of a policy, or the arguments of an object. RabbitMQ writes
+// A Definition has the settings of a policy, or the arguments of an object. RabbitMQ writes
 // an empty definition as {}, [] or "".
 type Definition map[string]any
 
@@ -60,13 +60,13 @@ type Queue struct {
 	Ready          *int64 `json:"messages_ready"`
 	ReadyBytes     *int64 `json:"message_bytes_ready"`
 	Unacknowledged *int64 `json:"messages_unacknowledged"`
-	// Delayed is how many messages a quorum queue withholds until their delivery time. They count
+	// Delayed is how many messages wait in a quorum queue for their delivery time. They count
 	// in Messages, but not in Ready or [Queue.Held]. NextDelayed and LastDelayed are the earliest
 	// and the latest delivery time, in Unix milliseconds.
 	Delayed     *int64 `json:"messages_delayed"`
 	NextDelayed *int64 `json:"next_delayed_at"`
 	LastDelayed *int64 `json:"last_delayed_at"`
-	// DeadLettering is how many messages a quorum queue's dead-letter worker holds.
+	// DeadLettering is how many messages a quorum queue's dead-letter worker has yet to pass on.
 	// DeadLetteringBytes is their size.
 	DeadLettering      *int64 `json:"messages_dlx"`
 	DeadLetteringBytes *int64 `json:"message_bytes_dlx"`

@@ -11,7 +11,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// A Journal holds totals from the journal, the stream in which consumers record failed
+// A Journal contains totals from the journal, the stream in which consumers record failed
 // attempts. It is immutable once built.
 type Journal struct {
 	At time.Time
@@ -24,7 +24,7 @@ type Journal struct {
 	retriesByReason                map[reasonKey]*retryGroup
 	holds                          []ops.Hold
 	keysByQueue                    map[string][]ops.HeldKey
-	heldKeysByQueue                map[string]int // includes the keys that consumers have not recorded
+	heldKeysByQueue                map[string]int // includes the customer keys that consumers have not recorded
 	busyByQueue                    map[string]ops.BusyKeys
 	recentFailures, hourlyFailures []ops.Failures // the last hour in 10 s buckets; the whole journal in 1 h buckets
 	streaks                        map[streakKey]streak
@@ -111,7 +111,8 @@ func (d *Journal) addRetry(n ops.Note, p parsedCause) {
 	}
 }
 
-// queueNames returns the queues that have waiting retries, holds or busy keys, sorted.
+// queueNames returns the queues that have waiting retries or busy customer keys, or whose consumers
+// hold back, sorted.
 func (d *Journal) queueNames() []string {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(d.retriesByQueue)), maps.Keys(d.heldKeysByQueue))
 	names = slices.AppendSeq(names, maps.Keys(d.busyByQueue))

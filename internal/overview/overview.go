@@ -20,7 +20,7 @@ type Overview struct {
 	Waiting   Waiting
 	Queues    []Queue // those that need attention come first
 	HeldKeys  int
-	Busy      []string // a sentence for each queue with busy keys, which are not a problem
+	Busy      []string // a sentence for each queue with busy customer keys, which are not a problem
 	// Delayed counts the waiting messages that are not retries. It is an estimate, because the
 	// journal is some seconds behind the broker. Without a journal, it includes the retries.
 	Delayed int64

@@ -22,7 +22,7 @@ type Queue struct {
 	Stats    *ops.Backlog // recent lengths and rates, or nil if the broker has no statistics
 	Retrying int
 	HeldKeys int
-	Keys     []ops.HeldKey // the held keys that the journal names
+	Keys     []ops.HeldKey // the held-back customer keys that the journal names
 	Busy     ops.BusyKeys
 	Failed   *int64
 	now      time.Time
@@ -183,7 +183,8 @@ func (q Queue) WhyItStandsStill() string {
 	return "It has " + messages + ", and its consumers have finished none in the last five minutes."
 }
 
-// DescribeBusyKeys describes a queue's busy keys in a sentence that names up to limit of them.
+// DescribeBusyKeys describes a queue's busy customer keys in a sentence that names up to limit of
+// them.
 func DescribeBusyKeys(queue string, b ops.BusyKeys, limit int) string {
 	var named []string
 	for _, k := range b.Keys[:min(len(b.Keys), limit)] {

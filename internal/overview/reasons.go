@@ -35,7 +35,7 @@ type Reason struct {
 
 // Reasons says why messages fail, the most common reason first. It combines the journal's waiting
 // retries, its failed attempts since a time, and the groups of the failed queues. A failed queue
-// that could not be grouped has a nil entry in the map. The journal can be nil.
+// that could not be grouped has a nil value in the map. The journal can be nil.
 func Reasons(d *Journal, since time.Time, failed map[string][]Group, queues []ops.ConsumerQueue) []*Reason {
 	all := reasonSet{}
 	if d != nil {

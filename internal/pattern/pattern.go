@@ -18,7 +18,7 @@ func HasWildcard(key string) bool {
 }
 
 // Matches reports whether a pattern matches a routing key. "*" stands for one word, and "#" for any
-// number of words. The empty key has no word.
+// number of words. The empty routing key has no word.
 func Matches(pattern, key string) bool {
 	var words []string
 	if key != "" {
@@ -80,8 +80,8 @@ func BypassesLadder(key string, levels, level int) bool {
 	return ok && level < bypassed
 }
 
-// BypassedLevels returns how many of the lowest levels a key bypasses; see [BypassesLadder]. ok is
-// false if the key does not even bypass the delivery exchange.
+// BypassedLevels returns how many of the lowest levels a routing key bypasses; see
+// [BypassesLadder]. ok is false if the key does not even bypass the delivery exchange.
 func BypassedLevels(key string, levels int) (bypassed int, ok bool) {
 	bypassed = levels
 	for word := range strings.SplitSeq(key, ".") {

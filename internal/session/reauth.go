@@ -9,7 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// reauth holds the temporary session on which calls are retried after ACCESS_REFUSED. When a
+// reauth keeps the temporary session on which calls are retried after ACCESS_REFUSED. When a
 // connection's OAuth token expires, RabbitMQ before 4.0 keeps the connection open and refuses every
 // call. Only a new login shows whether the permission is really missing.
 type reauth struct {

@@ -8,16 +8,16 @@ import (
 	"github.com/rabbitladder/ladder/internal/entry"
 )
 
-// A message that is delayed to a user's exchange keeps its own routing key. The ladder's key, which
-// has the delay and names the exchange, is the only element of the header CC.
+// A message that is delayed to a user's exchange keeps its own routing key. The ladder's routing
+// key, which has the delay and names the exchange, is the only element of the header CC.
 
-// ExchangeInKey returns the user's exchange that a key of any ladder leads to. The key may lack the
-// bits of the delay, as it does after a parked message was moved.
+// ExchangeInKey returns the user's exchange that a routing key of any ladder leads to. The key may
+// lack the bits of the delay, as it does after a parked message was moved.
 func ExchangeInKey(key string) (exchange string, ok bool) {
 	return entry.ParseExchangeAddress(strings.TrimLeft(key, "01."))
 }
 
-// LadderCC returns the ladder's key in the header CC, if there is one.
+// LadderCC returns the ladder's routing key in the header CC, if there is one.
 func LadderCC(headers amqp.Table) (key string, ok bool) {
 	if keys, _ := headers["CC"].([]any); len(keys) == 1 {
 		key, _ = keys[0].(string)
@@ -26,7 +26,7 @@ func LadderCC(headers amqp.Table) (key string, ok bool) {
 	return key, ok
 }
 
-// LadderKey returns the key by which a ladder has routed a message.
+// LadderKey returns the routing key by which a ladder has routed a message.
 func LadderKey(d *amqp.Delivery) string {
 	if key, ok := LadderCC(d.Headers); ok {
 		return key

@@ -33,8 +33,8 @@ func IsBrokerHeader(key string) bool {
 	return strings.HasPrefix(key, "x-first-death-") || strings.HasPrefix(key, "x-last-death-")
 }
 
-// CompactKey returns the form in which a consumer's key is stored and shown, which is short and
-// valid UTF-8. Different keys stay different.
+// CompactKey returns the form in which a customer key (ConsumerConfig.Key) is stored and shown,
+// which is short and valid UTF-8. Different keys stay different.
 func CompactKey(key string) string {
 	const maxBytes = 255
 	if short := Truncate(key, maxBytes); short != key {

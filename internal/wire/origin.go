@@ -32,7 +32,7 @@ type Origin struct {
 	Deaths      []Death // the latest first
 }
 
-// A Death is an entry of x-death.
+// A Death is a record of x-death.
 type Death struct {
 	Queue, Reason, Exchange string
 	RoutingKeys             []string
@@ -78,7 +78,7 @@ func Array(keys []string) []any {
 	return array
 }
 
-// AddDeaths merges newer x-death entries into o.Deaths. Like RabbitMQ, it keeps one entry for each
+// AddDeaths merges newer x-death records into o.Deaths. Like RabbitMQ, it keeps one record for each
 // queue and reason.
 func (o *Origin) AddDeaths(later []Death) {
 	all := slices.Clone(later)
@@ -148,7 +148,7 @@ func shortString(value any) (string, bool) {
 	return "", false
 }
 
-// Deaths returns the entries of the x-death header, one for each queue that has dead-lettered the
+// Deaths returns the records of the x-death header, one for each queue that has dead-lettered the
 // message, the latest first.
 func Deaths(headers amqp.Table) []Death { return parseDeaths(headers["x-death"]) }
 
@@ -172,7 +172,7 @@ func parseDeaths(value any) []Death {
 	return deaths
 }
 
-// Table returns d as an entry of x-death.
+// Table returns d as a record of x-death.
 func (d Death) Table() amqp.Table {
 	t := amqp.Table{"queue": d.Queue, "reason": d.Reason, "exchange": d.Exchange, "routing-keys": Array(d.RoutingKeys), "count": int64(d.Count)}
 	if !d.Time.IsZero() {

@@ -16,7 +16,7 @@ type Republished struct {
 	Delivery *amqp.Delivery
 	Target   Target
 	// Destination can be an entry.ExchangeAddress, unless Target is ToQueue. The message then goes
-	// to that exchange, with Delivery.RoutingKey as its key.
+	// to that exchange, with Delivery.RoutingKey as its routing key.
 	Destination string
 	NotBefore   time.Time // when the message is due; the zero time means now
 

@@ -19,8 +19,9 @@ import (
 
 // A Signer signs and verifies the original UserId of a retried message. RabbitMQ accepts only the
 // connection's own user as UserId, so a consumer must move the original UserId into a header.
-// Without a signature, any publisher could forge that header. The key is derived from a secret that
-// all instances of the consumer share and publishers don't know: a password or a signing key.
+// Without a signature, any publisher could forge that header. The signer's key is derived from a
+// secret that all instances of the consumer share and publishers don't know: a password or a
+// signing key.
 type Signer struct {
 	keys []func() []byte // Verify tries every key, and Proof signs with the last key
 }

@@ -8,7 +8,7 @@ import (
 // deliveryTime is the header x-opt-delivery-time on the wire, up to its int64 value.
 const deliveryTime = "\x13x-opt-delivery-timel"
 
-// ShiftClock makes the clock of new connections look ahead by d, to a queue that holds messages.
+// ShiftClock makes the clock of new connections look ahead by d, to a holding queue.
 func (p *FaultProxy) ShiftClock(d time.Duration) {
 	p.change(func() {
 		p.edit = func(header []byte) {

@@ -16,7 +16,8 @@ import (
 // kept. The hosts of URLs are kept too, because they show which service is affected.
 func Append(dst []byte, reason string) []byte { return appendCause(dst, reason, func(string) {}) }
 
-// Of converts a reason to a cause. It also returns the replaced keys and words with digits.
+// Of converts a reason to a cause. It also returns what it has replaced: customer keys, and words
+// with digits.
 func Of(reason string) (cause string, words []string) {
 	text := appendCause(nil, reason, func(word string) { words = append(words, word) })
 	return string(text), words
@@ -101,7 +102,7 @@ func beforeAny(text, characters string) string {
 func appendCause(dst []byte, reason string, replaced func(word string)) []byte {
 	start := len(dst)
 	for i := 0; i < len(reason); {
-		if strings.HasSuffix(reason[:i], "; it waited for key ") { // all held keys share one cause
+		if strings.HasSuffix(reason[:i], "; it waited for key ") { // all held-back keys share one cause
 			if key, err := strconv.QuotedPrefix(reason[i:]); err == nil {
 				replaced(key[1 : len(key)-1])
 				dst, i = append(dst, "…"...), i+len(key)

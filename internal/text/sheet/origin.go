@@ -15,7 +15,7 @@ type Origin struct {
 	Exchange   string `json:"exchange,omitempty"`
 	RoutingKey string `json:"routing_key,omitempty"`
 	// User is the publisher's user ID. The ID may come from a signed header. The signature is not
-	// checked here, because only consumers have the key.
+	// checked here, because only consumers have the key that verifies it.
 	User   string  `json:"claimed_user,omitempty"`
 	Deaths []Death `json:"deaths,omitempty"`
 }

@@ -135,9 +135,9 @@ func parseTimer(line []byte, now time.Time) (t Timer, err error) {
 
 var wholeNumber = regexp.MustCompile(`^-?\d+$`)
 
-// parseNumberKey returns the digits of a key that is a JSON number. It rejects 42.0 and 1e+21,
-// which tools write after converting an ID to a float. A program that looks for the key "42" would
-// not find "42.0", and the conversion may have lost digits.
+// parseNumberKey returns the digits of a timer key that is a JSON number. It rejects 42.0 and
+// 1e+21, which tools write after converting an ID to a float. A program that looks for the key "42"
+// would not find "42.0", and the conversion may have lost digits.
 func parseNumberKey(value json.RawMessage) (string, error) {
 	if !wholeNumber.Match(value) {
 		return "", fmt.Errorf("key %.100s: must be text in double quotes, or a whole number without a point or an exponent", value)

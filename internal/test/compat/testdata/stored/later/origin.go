@@ -46,7 +46,7 @@ func (o origin) leave(ctx context.Context) {
 }
 
 // open reports where each message came from. A handler does not see CC, so each fails once more,
-// and the header that this version has written shows whether it has read the keys.
+// and the header that this version has written shows whether it has read the routing keys.
 func (o origin) open(ctx context.Context) {
 	operator := o.operator()
 	check(errors.Join(must(operator.ReplayFailed(ctx, o.queue, nil)).Errors...))

@@ -14,7 +14,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// keys has one key for each round, which is the first word of the messages' ids.
+// keys has one customer key for each round, which is the first word of the messages' ids.
 type keys struct {
 	*part
 	channel *amqp.Channel
@@ -38,7 +38,7 @@ func (k keys) start(ctx context.Context, maxAge time.Duration, handle ladder.Han
 	return func() { cancel(); <-ended }
 }
 
-// leave leaves a held key with a retry and two deferred messages. The consumer is not stopped,
+// leave leaves a held-back key with a retry and two deferred messages. The consumer is not stopped,
 // because it would then note the end of the hold.
 func (k keys) leave(ctx context.Context) {
 	k.start(ctx, 0, func(_ context.Context, d *ladder.Delivery) error {
