@@ -49,9 +49,11 @@ type pauseWatcher struct {
 	pollSlot       *stagger.Slot
 	publishSession func(context.Context) (*session.Session, error)
 
-	hintInFlight chan struct{} // semaphore: one check of the hint at a time
-	paused       atomic.Bool   // the last known state
-	hintRefused  atomic.Bool   // isPausedNow lacked the permission to check the hint
+	// hintInFlight is a lock that hintExists takes while it checks for the hint exchange, so that
+	// only one such check runs at a time. It is a channel, so that a caller can stop waiting.
+	hintInFlight chan struct{}
+	paused       atomic.Bool // the last known state
+	hintRefused  atomic.Bool // isPausedNow lacked the permission to check the hint
 	warnOnce     sync.Once
 }
 
