@@ -26,8 +26,10 @@ func wrapped(ctx context.Context, l *ladder.Ladder, publisher *ladder.Publisher,
 	}
 	return rabbitmq.NewConsumer(conn, "billing",
 		rabbitmq.WithConsumerOptionsQueueDurable,
-		rabbitmq.WithConsumerOptionsExchangeName(l.DeliveryExchange()),
-		rabbitmq.WithConsumerOptionsRoutingKey(key),
+		rabbitmq.WithConsumerOptionsExchangeOptions(rabbitmq.ExchangeOptions{
+			Name:     l.DeliveryExchange(),
+			Bindings: []rabbitmq.Binding{{RoutingKey: key, BindingOptions: rabbitmq.BindingOptions{Declare: true}}},
+		}),
 	)
 	// docs: end
 }
