@@ -12,6 +12,7 @@ func (cleanCommand) Help() string {
 	return `Deletes what is left of queues that no longer exist, such as the temporary queues of stopped pods: their entry queues, their
 failed queues, and the exchanges in which ladder records their state, except for pauses.
 If an exchange that got delayed messages was deleted or unbound from the ladder, it deletes the ladder's objects in front of that exchange.
+It deletes the routes of short-lived queues that are gone, too.
 The command never deletes a queue that holds messages.
 If retries for a deleted queue are still waiting, they are parked when they are due.
 
