@@ -19,35 +19,37 @@ import (
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
 
-// docs: begin
-func setUp(ctx context.Context, l *ladder.Ladder, ch *amqp.Channel) error {
+func bind(ctx context.Context, l *ladder.Ladder, ch *amqp.Channel) error {
+	// docs: begin
 	if err := l.Declare(ctx, ch); err != nil {
 		return err
 	}
-	for _, queue := range []string{"billing", "billing.dead"} {
-		if _, err := ch.QueueDeclare(queue, true, false, false, false, nil); err != nil {
-			return err
-		}
-	}
-	if err := l.Bind(ctx, ch, "billing", "invoice", "billing.retry"); err != nil {
+	if err := l.Bind(ctx, ch, "billing", "invoice"); err != nil { // the queue, then the destination
 		return err
 	}
-	return l.Bind(ctx, ch, "billing.dead", "billing.dead")
+	// docs: end
+	return nil
 }
 
-// docs: end
-
 // docs: begin
-var policy = ladder.FixedSteps{time.Second, time.Minute, time.Hour}
+func bindRetries(ctx context.Context, l *ladder.Ladder, ch *amqp.Channel) error {
+	if _, err := ch.QueueDeclare("billing.dead", true, false, false, false, nil); err != nil {
+		return err
+	}
+	return errors.Join(l.Bind(ctx, ch, "billing", "billing.retry"), l.Bind(ctx, ch, "billing.dead", "billing.dead"))
+}
+
+var policy = ladder.FixedSteps{time.Second, time.Minute, time.Hour} // three retries
 
 func retry(ctx context.Context, publisher *ladder.Publisher, d *ladder.Delivery, cause error) error {
+	next := d.Publishing() // its Headers are never nil
 	failures, _ := d.Headers["billing-failures"].(int64)
-	failures++
-	next := d.Publishing()
-	next.Headers["billing-failures"] = failures
-	if delay, again := policy.Next(int(failures), cause); again {
+	if delay, again := policy.Next(int(failures)+1, cause); again {
+		next.Headers["billing-failures"] = failures + 1
 		return publisher.PublishDelayed(ctx, "billing.retry", delay, next)
 	}
+	delete(next.Headers, "billing-failures")
+	next.Headers["billing-error"] = cause.Error()
 	return publisher.Publish(ctx, "billing.dead", next)
 }
 
@@ -79,7 +81,10 @@ func TestLoop(t *testing.T) { //nolint:paralleltest // it changes the policy
 	url, ctx := brokertest.VHost(t), fixture.Unhurried(t)
 	l := fixture.MustLadder(t, ladder.Config{Unit: wait, Levels: 2})
 	ch := fixture.OpenChannel(t, url)
-	require.NoError(t, setUp(ctx, l, ch))
+	_, err := ch.QueueDeclare("billing", true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
+	require.NoError(t, err)
+	require.NoError(t, bind(ctx, l, ch))
+	require.NoError(t, bindRetries(ctx, l, ch))
 	fixture.DeclareBound(t, ch, l, "audit", "invoice")
 
 	messages, err := ch.Consume("billing", "loop", false, false, false, false, nil)
@@ -104,11 +109,13 @@ func TestLoop(t *testing.T) { //nolint:paralleltest // it changes the policy
 	last := fixture.Receive(t, dead)
 	assert.Equal(t, "17", string(last.Body))
 	assert.Equal(t, "hopeless", last.MessageId)
-	assert.Equal(t, int64(3), last.Headers["billing-failures"])
+	assert.Equal(t, "the bank is down", last.Headers["billing-error"])
+	assert.NotContains(t, last.Headers, "billing-failures", "a replay would get no retries")
 	assert.Equal(t, 1, fixture.MessageCount(t, url, "audit"), "another queue of the destination gets no retries")
 
 	require.NoError(t, ch.Cancel("loop", false))
 	require.NoError(t, fixture.Receive(t, ended))
 	require.NoError(t, ch.Close())
+	assert.Empty(t, calls)
 	assert.Zero(t, fixture.MessageCount(t, url, "billing"))
 }
