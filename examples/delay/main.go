@@ -21,7 +21,7 @@ func main() {
 func run(url string) error {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	l, err := ladder.New(ladder.Config{})
+	l, err := ladder.New(ladder.Config{}) // describes the queues in which messages wait
 	if err != nil {
 		return err
 	}
@@ -45,9 +45,10 @@ func run(url string) error {
 	}
 	handle := func(_ context.Context, d *ladder.Delivery) error {
 		fmt.Println("received", string(d.Body))
-		stop()     // a service would go on until Ctrl-C
+		stop()     // without this line, Run goes on until Ctrl-C
 		return nil // acknowledges the message
 	}
 
+	// Run calls send after the queue is bound, and returns when nothing is left running.
 	return ladder.Run(ctx, publisher, ladder.Task(send), consumer.With(handle))
 }
