@@ -36,7 +36,7 @@ func bindRetries(ctx context.Context, l *ladder.Ladder, ch *amqp.Channel) error 
 	if _, err := ch.QueueDeclare("billing.dead", true, false, false, false, nil); err != nil {
 		return err
 	}
-	return errors.Join(l.Bind(ctx, ch, "billing", "billing.retry"), l.Bind(ctx, ch, "billing.dead", "billing.dead"))
+	return errors.Join(l.Bind(ctx, ch, "billing", "billing.retry"), l.Bind(ctx, ch, "billing.dead", "billing.give-up"))
 }
 
 var policy = ladder.FixedSteps{time.Second, time.Minute, time.Hour} // three retries
@@ -50,7 +50,7 @@ func retry(ctx context.Context, publisher *ladder.Publisher, d *ladder.Delivery,
 	}
 	delete(next.Headers, "billing-failures")
 	next.Headers["billing-error"] = cause.Error()
-	return publisher.Publish(ctx, "billing.dead", next)
+	return publisher.Publish(ctx, "billing.give-up", next) // without a delay
 }
 
 // docs: end
