@@ -17,13 +17,6 @@ import (
 // The code of docs/delays.md.
 
 // docs: begin
-func remind(ctx context.Context, publisher *ladder.Publisher) error {
-	return publisher.PublishDelayed(ctx, "order.reminder", 5*time.Second, amqp.Publishing{Body: []byte("17")})
-}
-
-// docs: end
-
-// docs: begin
 func runMailer(ctx context.Context, url string, handle ladder.Handler) error {
 	l, err := ladder.New(ladder.Config{})
 	if err != nil {
@@ -42,7 +35,9 @@ func runMailer(ctx context.Context, url string, handle ladder.Handler) error {
 	if err != nil {
 		return err
 	}
-	once := ladder.Task(func(ctx context.Context) error { return remind(ctx, publisher) })
+	once := ladder.Task(func(ctx context.Context) error {
+		return publisher.PublishDelayed(ctx, "order.reminder", 5*time.Second, amqp.Publishing{Body: []byte("17")})
+	})
 	return ladder.Run(ctx, publisher, consumer.With(handle), once)
 }
 
