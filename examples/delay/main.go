@@ -49,6 +49,6 @@ func run(url string) error {
 		return nil // acknowledges the message
 	}
 
-	// Run calls send after the queue is bound, and returns when nothing is left running.
+	// Run binds the queue before it starts a task, and ends when tasks and consumers have ended.
 	return ladder.Run(ctx, publisher, ladder.Task(send), consumer.With(handle))
 }
