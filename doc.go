@@ -24,7 +24,7 @@
 //	})
 //	err = consumer.Run(ctx, handler)
 //
-// The package example is this code as a whole program.
+// The package example is a whole program, which uses [Run] to bind the queue before it sends.
 //
 // When [Publisher.PublishDelayed] returns nil, the broker has confirmed the message. It is then
 // delivered at least once and never early. After an error, [SafeToRetry] reports whether the

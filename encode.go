@@ -86,12 +86,12 @@ func (l *Ladder) maxUnits() uint64 { return 1<<l.config.Levels - 1 }
 // A destination is what consumers bind a queue to: any UTF-8 string of 1 to [Ladder.MaxDestination]
 // bytes. Dots separate words. A word may be empty, but must not be exactly "*" or "#".
 //
-// A [Publisher] avoids two traps, which you must mind if you publish on your own channel:
+// If you publish on your own channel instead of with a [Publisher], avoid two traps:
 //
 //   - Call [Ladder.Declare] first. If the route's exchange is missing, the broker drops the message
 //     and closes the channel.
-//   - Never copy the headers of a received message. Before RabbitMQ 4, its x-death can block a
-//     level for all services. [Ladder.ParseDelivery] and [Delivery.Publishing] make a safe copy.
+//   - Never copy received headers unchanged. Before RabbitMQ 4, their x-death can lose the message,
+//     or block a level for all services. [Ladder.ParseDelivery] removes that header.
 func (l *Ladder) Route(d time.Duration, destination string) (Route, error) {
 	slack, err := l.checkRoute(d, destination)
 	if err != nil {

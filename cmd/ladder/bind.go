@@ -23,8 +23,8 @@ therefore isolates such a queue when it binds it for the first time. After "ladd
 queue that is not bound yet and has no consumers.
 
 A classic queue that is auto-delete, is not durable or expires within an hour is bound through the shared entry queue, so that
-its deletion cannot stop the ladder. The last hop to such a queue is at most once. This does not apply to a queue that is
-isolated, or has a length limit with reject-publish.
+its deletion cannot stop the ladder, unless it is isolated or has a length limit with reject-publish. The last hop from the
+shared entry queue is at most once.
 
 Examples:
   ladder bind mailer email.delivery email.digest`

@@ -48,7 +48,7 @@ func (c *inspectCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	defer o.Close()
 	i := inspector{flags: flags, operator: o, journalTimeout: flags.shortTimeout()}
 	if !flags.wantsJSON() {
-		i.journal = o.JournalReader(time.Now()) // enough: consumers that hold back repeat their notes
+		i.journal = o.JournalReader(time.Now()) // older notes are not needed, because consumers repeat them while they hold back
 	}
 	show := func(out io.Writer) error {
 		found, err := i.inspect(ctx, o.Inspect)

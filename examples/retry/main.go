@@ -25,7 +25,7 @@ func main() {
 }
 
 func run(ctx context.Context, url string) error {
-	l, err := ladder.New(ladder.Config{Journal: true})
+	l, err := ladder.New(ladder.Config{Journal: true}) // records failed attempts; Amazon MQ does not allow it
 	if err != nil {
 		return err
 	}

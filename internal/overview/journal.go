@@ -111,8 +111,8 @@ func (d *Journal) addRetry(n ops.Note, p parsedCause) {
 	}
 }
 
-// queueNames returns the queues that have waiting retries or busy customer keys, or whose consumers
-// hold back, sorted.
+// queueNames returns the sorted names of the queues that have waiting retries, busy customer keys,
+// or consumers that hold back.
 func (d *Journal) queueNames() []string {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(d.retriesByQueue)), maps.Keys(d.heldKeysByQueue))
 	names = slices.AppendSeq(names, maps.Keys(d.busyByQueue))

@@ -16,8 +16,8 @@ import (
 // kept. The hosts of URLs are kept too, because they show which service is affected.
 func Append(dst []byte, reason string) []byte { return appendCause(dst, reason, func(string) {}) }
 
-// Of converts a reason to a cause. It also returns what it has replaced: customer keys, and words
-// with digits.
+// Of converts a reason to a cause. It also returns the customer keys and the words with digits
+// that it has replaced.
 func Of(reason string) (cause string, words []string) {
 	text := appendCause(nil, reason, func(word string) { words = append(words, word) })
 	return string(text), words
