@@ -40,7 +40,7 @@ func TestExampleRoute(t *testing.T) {
 	route, err := newLadder(t, ladder.Config{}).Route(42*time.Second, "welcome")
 	require.NoError(t, err)
 	prose := strings.Join(strings.Fields(read(t, page)), " ")
-	assert.Contains(t, prose, fmt.Sprintf("42 seconds goes to the exchange %#q with the key %#q", route.Exchange, route.Key))
+	assert.Contains(t, prose, fmt.Sprintf("42 seconds goes to the exchange %#q with the routing key %#q", route.Exchange, route.Key))
 }
 
 // A row is a delay and its route. The route is zero if the delay is too long.
