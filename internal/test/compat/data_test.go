@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -18,6 +19,13 @@ import (
 
 // allParts are the configurations in testdata/stored.
 var allParts = []string{"default", "levels", "classic", "unit", "celery", "nsb", "timers"}
+
+// addedParts has the parts that the first releases lack, by the directory of their program.
+var addedParts = map[string]map[string][]string{
+	"stored/later":             storedLater,
+	"stored/later/keys":        storedWithKeys,
+	"stored/later/keys/routes": storedWithRoutes,
+}
 
 func TestDataSurvivesUpgradeAndRollback(t *testing.T) {
 	t.Parallel()
@@ -54,6 +62,18 @@ func TestDataOfLadderJSON(t *testing.T) {
 	}
 }
 
+// requireDataSince runs checkData for the release first, and for each later one.
+func requireDataSince(t *testing.T, first string, parts map[string][]string) {
+	t.Helper()
+	all := releases(t)
+	for _, released := range all[slices.IndexFunc(all, func(tr tree) bool { return tr.name == first }):] {
+		t.Run(released.name, func(t *testing.T) {
+			t.Parallel()
+			require.NoError(t, checkData(slices.Sorted(maps.Keys(parts))...)(t, released, workingTree(t)))
+		})
+	}
+}
+
 // checkData returns a check that upgrades from the release, and then rolls back.
 func checkData(parts ...string) check {
 	return func(t *testing.T, released, next tree) error {
@@ -66,18 +86,13 @@ func checkData(parts ...string) check {
 // All parts must be from the same directory.
 func handOver(t *testing.T, parts []string, trees ...tree) error {
 	t.Helper()
-	name, later := "stored", storedLater[parts[0]] != nil
-	if later {
-		name = "stored/later"
-	} else if storedWithKeys[parts[0]] != nil {
-		name = "stored/later/keys"
-	}
+	name := programOf(parts[0])
 	var programs []string // built first, so that delays do not pass during a build
 	for _, tr := range trees {
 		programs = append(programs, tr.program(t, name))
 	}
 	s := newSite(t)
-	if later { // a pause needs names that withoutHolding forbids
+	if name == "stored/later" { // a pause needs names that withoutHolding forbids
 		s.secondUserURL = fixture.AsUser(t, s.url, ".*", ".*", ".*")
 	} else {
 		s = s.withoutHolding(t)
@@ -99,6 +114,16 @@ func handOver(t *testing.T, parts []string, trees ...tree) error {
 		}
 	}
 	return nil
+}
+
+// programOf returns the directory in testdata that has a part.
+func programOf(part string) string {
+	for dir, parts := range addedParts {
+		if parts[part] != nil {
+			return dir
+		}
+	}
+	return "stored"
 }
 
 // difference returns an error unless got has each wanted line once, and no other.
@@ -161,10 +186,8 @@ func expected(parts []string) (all []string) {
 		case "timers":
 			want = storedTimers
 		}
-		if later, ok := storedLater[part]; ok {
-			want = later
-		} else if later, ok := storedWithKeys[part]; ok {
-			want = later
+		if added, ok := addedParts[programOf(part)][part]; ok {
+			want = added
 		}
 		for _, line := range want {
 			all = append(all, part+": "+line)

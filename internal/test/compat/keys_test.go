@@ -1,12 +1,6 @@
 package compat
 
-import (
-	"maps"
-	"slices"
-	"testing"
-
-	"github.com/stretchr/testify/require"
-)
+import "testing"
 
 // withKeys is the first release with consumers' keys, and with messages for users' exchanges.
 const withKeys = "f6127e9c"
@@ -32,11 +26,5 @@ var storedWithKeys = map[string][]string{
 
 func TestDataOfKeysAndExchangesSurvivesUpgradeAndRollback(t *testing.T) {
 	t.Parallel()
-	all := releases(t)
-	for _, released := range all[slices.IndexFunc(all, func(tr tree) bool { return tr.name == withKeys }):] {
-		t.Run(released.name, func(t *testing.T) {
-			t.Parallel()
-			require.NoError(t, checkData(slices.Sorted(maps.Keys(storedWithKeys))...)(t, released, workingTree(t)))
-		})
-	}
+	requireDataSince(t, withKeys, storedWithKeys)
 }

@@ -49,13 +49,7 @@ var storedLater = map[string][]string{
 
 func TestDataOfLaterFeaturesSurvivesUpgradeAndRollback(t *testing.T) {
 	t.Parallel()
-	all := releases(t)
-	for _, released := range all[slices.IndexFunc(all, func(tr tree) bool { return tr.name == withLaterFeatures }):] {
-		t.Run(released.name, func(t *testing.T) {
-			t.Parallel()
-			require.NoError(t, checkData(slices.Sorted(maps.Keys(storedLater))...)(t, released, workingTree(t)))
-		})
-	}
+	requireDataSince(t, withLaterFeatures, storedLater)
 }
 
 // TestDataSharedWithTheLastRelease lets both versions retry each other's messages, check their

@@ -99,6 +99,11 @@ var mutations = []mutation{
 		check: fromRelease(withKeys, checkData("keys")), cause: `(?s)^step 2.*unexpected: keys: [^\n]*waited for its key: false`,
 	},
 	{
+		name:  "a renamed header of failures",
+		files: `^message\.go$`, pattern: `"ladder-failure-key"`, replacement: `"ladder-customer"`,
+		check: fromRelease(withRoutes, checkData("failures")), cause: `(?s)^step 2.*"plain" is found by its key: false`,
+	},
+	{
 		name:  "a rewritten golden file",
 		files: `^testdata/routes`, pattern: `level-00`, replacement: `level-0`,
 		check: programChecks["golden files"], cause: `testdata/routes\.golden\.tsv`,
