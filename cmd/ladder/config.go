@@ -217,6 +217,10 @@ func findSyntaxError(text string) (offset int, cause string) {
 	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal([]byte(text+"\x00"), new(json.RawMessage))); ok {
 		offset = min(max(int(syntax.Offset)-1, 0), len(text))
 	}
+	// Go 1.26 points at the first byte of a wrong character, and Go 1.27 at the last.
+	for offset > 0 && offset < len(text) && !utf8.RuneStart(text[offset]) {
+		offset--
+	}
 	before := strings.TrimRight(text[:offset], jsonSpace)
 	r, _ := utf8.DecodeRuneInString(text[offset:])
 	inString := !endsOutsideString.MatchString(text[:offset])
