@@ -1,10 +1,48 @@
 package main
 
 import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
+
+// TestCompletion completes command lines with bash.
+func TestCompletion(t *testing.T) {
+	t.Parallel()
+	bash, err := exec.LookPath("bash")
+	if err != nil {
+		t.Skip("there is no bash")
+	}
+	script := command(t, "completion", "bash").out
+	for line, want := range map[string]string{
+		"ladder veri": "verify", "ladder parking re": "replay", "ladder verify --des": "--destinations", "ladder inspect --output j": "json", "ladder --levels 6 mig": "migrate",
+	} {
+		// Call the program as bash does when Tab is pressed.
+		complete := exec.CommandContext(t.Context(), bash, "-c", `eval "$1"; line=$2; eval "set -- $(complete -p ladder)"; COMP_LINE=$line COMP_POINT=${#line} "$3" ladder "${line##* }" ladder`, "bash", script, line)
+		complete.Env = append(os.Environ(), "AS_COMMAND=yes")
+		out, err := complete.Output()
+		require.NoError(t, err)
+		assert.Equal(t, want+"\n", string(out), line)
+	}
+}
+
+func TestCompletionForTheLoginShell(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("the login shell does not come from getent")
+	}
+	for shell, want := range map[string]string{"bash": "complete -C ", "fish": "complete -f -c ladder", "dash": "unsupported shell"} {
+		dir := t.TempDir()
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "getent"), []byte("#!/bin/sh\necho anna:x:1:1::/:/bin/"+shell), 0o700))
+		t.Setenv("PATH", dir)
+		r := command(t, "completion")
+		assert.Contains(t, r.out+r.err, want)
+	}
+}
 
 func TestCompletionForANamedShell(t *testing.T) {
 	t.Parallel()

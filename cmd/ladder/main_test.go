@@ -7,7 +7,6 @@ import (
 	"errors"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -392,33 +391,6 @@ func TestShapesAndDelaysThatCannotBe(t *testing.T) {
 	r := command(t, "--url", "amqp://host/shop", "permissions", "publisher", "--passive", "--user", "app")
 	require.Equal(t, 0, r.code, r.err)
 	assert.Contains(t, r.out, "set_permissions -p 'shop' 'app'", "the virtual host is that of the URL")
-}
-
-// TestCompletion completes command lines with bash.
-func TestCompletion(t *testing.T) {
-	t.Parallel()
-	bash, err := exec.LookPath("bash")
-	if err != nil {
-		t.Skip("there is no bash")
-	}
-	printed := exec.CommandContext(t.Context(), os.Args[0], "completion")
-	printed.Env = append(os.Environ(), "AS_COMMAND=yes")
-	script, err := printed.Output()
-	require.NoError(t, err)
-	if !strings.Contains(string(script), "complete -C "+os.Args[0]+" ladder\n") {
-		t.Skipf("the login shell is another one: %s", script)
-	}
-	assert.Equal(t, string(script), command(t, "completion", "bash").out)
-	for line, want := range map[string]string{
-		"ladder veri": "verify", "ladder parking re": "replay", "ladder verify --des": "--destinations", "ladder inspect --output j": "json", "ladder --levels 6 mig": "migrate",
-	} {
-		// Call the program as bash does when Tab is pressed.
-		complete := exec.CommandContext(t.Context(), bash, "-c", `eval "$1"; line=$2; eval "set -- $(complete -p ladder)"; COMP_LINE=$line COMP_POINT=${#line} "$3" ladder "${line##* }" ladder`, "bash", string(script), line)
-		complete.Env = append(os.Environ(), "AS_COMMAND=yes")
-		out, err := complete.Output()
-		require.NoError(t, err)
-		assert.Equal(t, want+"\n", string(out), line)
-	}
 }
 
 // These commands read the virtual host from the URL but do not connect.
