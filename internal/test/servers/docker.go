@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"net/url"
 	"os"
+	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -33,9 +34,25 @@ type engine struct {
 	binds []string // that each container of the image gets
 }
 
+// followDockerContext fills an empty DOCKER_HOST from the current context of the docker command.
+// Colima and Rancher Desktop name their engine only there, and testcontainers does not look.
+func followDockerContext(ctx context.Context) error {
+	if os.Getenv("DOCKER_HOST") != "" {
+		return nil
+	}
+	host, err := output(exec.CommandContext(ctx, "docker", "context", "inspect", "--format", "{{.Endpoints.docker.Host}}"))
+	if err != nil {
+		return nil //nolint:nilerr // testcontainers can find an engine without the command
+	}
+	return os.Setenv("DOCKER_HOST", strings.TrimSpace(host))
+}
+
 // docker returns the engine. It never pulls an image: scripts/ensure-broker and
 // scripts/ensure-postgres do that.
 func docker(ctx context.Context, image string) (*engine, error) {
+	if err := followDockerContext(ctx); err != nil {
+		return nil, err
+	}
 	found, err := testcontainers.NewDockerClientWithOpts(ctx)
 	if err != nil {
 		return nil, unavailable{fmt.Errorf("docker: no engine: %w", err)}
