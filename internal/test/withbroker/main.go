@@ -5,7 +5,8 @@
 // It finds or starts a broker as internal/test/brokertest does. The command gets the broker's URLs
 // and version in LADDER_AMQP_URL, LADDER_MANAGEMENT_URL and LADDER_BROKER_VERSION. withbroker
 // forwards signals, stops the broker after the command and exits with the command's status. If the
-// command fails without a signal, it prints the end of the broker's log.
+// command fails without a signal, it saves the end of the broker's log in the file that
+// LADDER_BROKER_LOG names, or else in a temporary file.
 package main
 
 import (
@@ -94,12 +95,34 @@ func runCommand(args []string, broker *brokertest.Broker, signals <-chan os.Sign
 			signalled = true
 			_ = cmd.Process.Signal(sig) // fails only if the command has just ended
 		case err := <-ended:
-			if err != nil && !signalled {
-				broker.PrintLog(stderr)
+			if err != nil && !signalled && broker.CanControl() {
+				saveLog(broker, stderr)
 			}
 			return exitStatus(err)
 		}
 	}
+}
+
+// saveLog writes the end of the broker's log to a file, and prints the file's name. The log itself
+// would push the command's failure off the screen.
+func saveLog(broker *brokertest.Broker, stderr io.Writer) {
+	file, err := createLog()
+	if err == nil {
+		broker.PrintLog(file)
+		err = file.Close()
+	}
+	if err != nil {
+		fmt.Fprintln(stderr, "withbroker: saving the broker's log:", err)
+		return
+	}
+	fmt.Fprintln(stderr, "withbroker: the end of the broker's log is in", file.Name())
+}
+
+func createLog() (*os.File, error) {
+	if name := os.Getenv("LADDER_BROKER_LOG"); name != "" {
+		return os.Create(name) //nolint:gosec // the caller chooses the file
+	}
+	return os.CreateTemp("", "ladder-broker-*.log")
 }
 
 // exitStatus returns the status that a shell reports: 128 plus the signal's number if a signal

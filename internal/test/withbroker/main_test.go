@@ -53,15 +53,26 @@ func TestSignalsReachTheCommand(t *testing.T) {
 	require.Equal(t, 3, <-status)
 }
 
-func TestFailurePrintsTheEndOfTheLog(t *testing.T) {
-	t.Parallel()
+func TestFailureSavesTheEndOfTheLog(t *testing.T) {
 	broker := brokertest.Controlled(t)
 	require.NoError(t, broker.Eval(testwait.Context(t), `logger:error("the last words").`))
 	var stderr strings.Builder
 	require.Equal(t, 0, runCommand([]string{"true"}, broker, nil, &stderr))
 	require.Empty(t, stderr.String())
-	require.True(t, testwait.Poll(testwait.Limit, func() bool {
-		require.Equal(t, 1, runCommand([]string{"false"}, broker, nil, &stderr))
-		return strings.Contains(stderr.String(), "the last words")
-	}), &stderr)
+
+	dir := t.TempDir()
+	t.Setenv("TMPDIR", dir)
+	for _, given := range []string{"", filepath.Join(dir, "given")} {
+		t.Setenv("LADDER_BROKER_LOG", given)
+		require.True(t, testwait.Poll(testwait.Limit, func() bool {
+			stderr.Reset()
+			require.Equal(t, 1, runCommand([]string{"sh", "-c", "echo FAIL >&2; exit 1"}, broker, nil, &stderr))
+			name, ok := strings.CutPrefix(stderr.String(), "FAIL\nwithbroker: the end of the broker's log is in ")
+			require.True(t, ok, &stderr)
+			require.Contains(t, name, given)
+			log, err := os.ReadFile(strings.TrimSpace(name))
+			require.NoError(t, err)
+			return strings.Contains(string(log), "the last words")
+		}))
+	}
 }
