@@ -19,13 +19,19 @@ jobs:
     uses: ./.github/workflows/stages.yml
     with:
       stages: demo quick
-      rabbitmq: 3.10-management
+      rabbitmq: 3.10.8-management
+  newest:
+    name: demo quick, RabbitMQ 4.4
+    uses: ./.github/workflows/stages.yml
+    with:
+      stages: demo quick
+      rabbitmq: 4.4-management # not pinned, because new users get its latest patch
   rest:
     name: ${{ matrix.stages }}
     strategy:
       fail-fast: false
       matrix:
-        stages: [slow, faults, modules, dist compat, golden lint, race cross]
+        stages: [slow, faults, modules, dist compat, golden lint, race cross, toolchains]
     uses: ./.github/workflows/stages.yml
     with:
       stages: ${{ matrix.stages }}

@@ -1,4 +1,5 @@
 # The other workflows call this one. `.ci/run --help` lists the stages.
+# The default images are pinned, so that a new one cannot fail an unrelated change. The weekly run tries new ones.
 name: stages
 
 on:
@@ -11,11 +12,11 @@ on:
       rabbitmq:
         description: A tag of the official image, with the management plugin
         type: string
-        default: 4.3-management
+        default: 4.3.6-management
       postgresql:
         description: A tag of the official image
         type: string
-        default: "17"
+        default: "17.9"
 
 permissions:
   contents: read

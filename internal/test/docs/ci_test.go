@@ -38,9 +38,10 @@ func TestWorkflowsRunEachStage(t *testing.T) {
 	gate, others := words(t, ".ci/run", `readonly gate=\((.*)\)`), words(t, ".ci/run", `readonly others=\((.*)\)`)
 	all, weekly := slices.Concat(gate, others), words(t, ".github/workflows/weekly.yml", stages)
 	assert.ElementsMatch(t, all, words(t, ".ci/run", `(?m)^stage_(\w+)\(\)`))
-	assert.ElementsMatch(t, gate, words(t, ".github/workflows/gate.yml", stages))
-	assert.Subset(t, weekly, others)
-	assert.Subset(t, all, weekly)
+	onPush := words(t, ".github/workflows/gate.yml", stages)
+	assert.Subset(t, onPush, gate)
+	assert.Subset(t, slices.Concat(onPush, weekly), others)
+	assert.Subset(t, all, slices.Concat(onPush, weekly))
 	assert.Subset(t, all, words(t, ".github/workflows/release.yml", stages))
 }
 
