@@ -56,9 +56,6 @@
 // messages or delays. Policies with a message TTL, an expiry or a length limit must not match the
 // ladder's queues. Such policies would make messages early, or delete them.
 //
-// On RabbitMQ 4.4 and later, a message waits in one of the [Ladder.HoldingQueues] instead, and its
-// delay is not rounded. Publishers and consumers first test that these queues work on the broker.
-//
 // # Words
 //
 //   - The unit is the resolution of the levels, one second by default. Delays are rounded up to it.

@@ -1,7 +1,9 @@
 package ladder
 
 import (
+	"cmp"
 	"log/slog"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -19,9 +21,11 @@ import (
 	"github.com/rabbitladder/ladder/internal/pattern"
 )
 
-// provenPacker returns a packer whose first connection had a good echo.
+// provenPacker returns a packer whose first connection had a good echo. Unless config has a limit,
+// all delays may wait in holding queues.
 func provenPacker(t *testing.T, config Config) *builder {
 	t.Helper()
+	config.MaxHoldingDelay = cmp.Or(config.MaxHoldingDelay, math.MaxInt64)
 	l, err := New(config)
 	require.NoError(t, err)
 	p := &holding.Prober{Decision: holding.NewDecision(l.String(), slog.New(slog.DiscardHandler))}
@@ -54,6 +58,25 @@ func TestHeldMessageOnTheWire(t *testing.T) {
 			assert.Equal(t, amqp.Table{"x-opt-delivery-time": now + 1501, "ladder-not-before": now + 1500}, msg.Headers)
 			assert.Equal(t, strconv.Itoa(rest), msg.Expiration)
 			time.Sleep(time.Second)
+		}
+	})
+}
+
+func TestMaxHoldingDelayDividesDelays(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := provenPacker(t, Config{MaxHoldingDelay: time.Minute, Slack: 1})
+		for delay, held := range map[time.Duration]bool{0: false, 2 * time.Second: true, time.Minute: true, time.Minute + 1: false, time.Hour: false} {
+			messages := map[string]*outgoing{
+				"delay":   p.build(t.Context(), Message{Destination: "work", Delay: delay}, nil),
+				"instant": p.build(t.Context(), Message{Destination: "work", At: time.Now().Add(delay)}, nil),
+				"retry":   p.rebuild(t.Context(), new(amqp.Delivery), "work", time.Now().Add(delay), amqp.Table{}),
+			}
+			time.Sleep(time.Second) // the wait for a connection must not change the choice
+			for kind, out := range messages {
+				write(t, out, 1)
+				assert.Equal(t, held, out.isHeld(), "%s of %v", kind, delay)
+			}
 		}
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
@@ -186,7 +187,13 @@ const (
 
 // withHoldingPublisher calls f with a publisher that uses holding queues, or returns why it cannot.
 func (o *Operator) withHoldingPublisher(ctx context.Context, f func(*ladder.Publisher) error) (whyNot string, err error) {
-	p, err := ladder.NewPublisher(o.client.Ladder, ladder.PublisherConfig{Connection: o.config.Connection, Passive: true})
+	config := o.client.Ladder.Config()
+	config.MaxHoldingDelay = o.client.Ladder.Horizon() // the user's limit can be below a probe's delay
+	l, err := ladder.New(config)
+	if err != nil {
+		return "", err
+	}
+	p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: o.config.Connection, Passive: true})
 	if err != nil {
 		return "", err
 	}
@@ -197,7 +204,7 @@ func (o *Operator) withHoldingPublisher(ctx context.Context, f func(*ladder.Publ
 	case reason == nil:
 		return "", f(p)
 	case errors.Is(reason, ladder.ErrTopologyMissing):
-		return "they are not declared, which `ladder declare` does", ctx.Err()
+		return commandline.Complete("they are not declared, which `ladder declare` does", o.client.Ladder), ctx.Err()
 	default:
 		return reason.Error(), ctx.Err()
 	}

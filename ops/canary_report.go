@@ -22,7 +22,8 @@ type CanaryReport struct {
 	Doubled int `json:"doubled"`
 	// Holding lists the test messages for the holding queues. The counts above include them.
 	Holding []Probe `json:"holding,omitempty"`
-	// HoldingUntested says why holding queues were not tested, although the broker offers them.
+	// HoldingUntested says why holding queues were not tested, although the ladder asks for them
+	// and the broker offers them.
 	HoldingUntested string `json:"holding_untested,omitempty"`
 	// Paths has the result of each path. The counts above include only the messages of
 	// [PathLevels], [PathChain] and [PathHolding].
@@ -44,7 +45,8 @@ const (
 	PathChain Path = "chain"
 	// PathEntry is the route of a retry: through a level, and then a [ladder.Ladder.EntryQueue].
 	PathEntry Path = "entry"
-	// PathHolding is the route through a holding queue, on RabbitMQ 4.4 and later.
+	// PathHolding is the route through a holding queue. It is tested only on RabbitMQ 4.4 and
+	// later, and only if [ladder.Config].MaxHoldingDelay is set.
 	PathHolding Path = "holding"
 	// PathParking is the route of an unroutable message into the parking queue.
 	PathParking Path = "parking"
@@ -150,10 +152,8 @@ func (c *canary) evaluateChain(probes []Probe) pathOutcome {
 func (c *canary) evaluateHolding() pathOutcome {
 	v := c.evaluateProbes(c.report.Holding, "each holding queue")
 	switch {
-	case len(c.client.Ladder.HoldingQueues()) == 0:
-		return pathOutcome{PathSkipped, "classic ladders and those of other formats have no holding queues"}
-	case !c.holdingSupported:
-		return pathOutcome{PathSkipped, "the broker is older than RabbitMQ 4.4"}
+	case c.holdingSkipped != "":
+		return pathOutcome{PathSkipped, c.holdingSkipped}
 	case v.result == PathPassed && c.report.HoldingUntested != "":
 		return pathOutcome{PathSkipped, c.report.HoldingUntested}
 	}

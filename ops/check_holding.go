@@ -33,7 +33,8 @@ func holdingNotes(l *ladder.Ladder, s *snapshot.Snapshot) []string {
 		return nil
 	}
 	return []string{fmt.Sprintf("Publishers cannot reach %d of the holding queues: a queue, an exchange or a binding is missing. "+
-		"New messages wait in the levels until it is declared again.", missing)}
+		"New messages wait in the levels. To restore the missing objects, run %s with --max-holding-delay.",
+		missing, commandline.Complete("`ladder declare`", l))}
 }
 
 // hasOrphanedHolding reports whether only the ladder's holding queues are left, and at least one of

@@ -11,7 +11,7 @@ import (
 type definitionsCommand struct {
 	Complete *string        `help:"Read a definitions file that RabbitMQ has exported, add the internal exchanges of all its ladders, and print it. The limit is 256 MiB. Use - for the standard input." placeholder:"FILE"`
 	VHost    string         `help:"The virtual host. Leave it empty to import the file through /api/definitions/VHOST." name:"vhost" default:"/"`
-	Holding  bool           `help:"Add the holding queues, for RabbitMQ 4.4 and later. Without them, passive programs use the levels."`
+	Holding  bool           `help:"Add the holding queues, as --max-holding-delay does. Without them, passive programs use the levels."`
 	Isolate  bool           `help:"Bind the destinations of --consumer to the entry queues, as ladder isolate does."`
 	Parking  bool           `help:"Add a parking queue to a ladder of NServiceBus or Celery, with the policy of ladder parking policy."`
 	Consumer consumerQueues `help:"Also declare a passive consumer's queue and its failed queue, and bind it to any destinations. Can be repeated." placeholder:"QUEUE[=DESTINATION,...]"`

@@ -20,8 +20,7 @@ type explainCommand struct {
 }
 
 func (explainCommand) Help() string {
-	return `Shows the levels in which a message with this delay waits, one after another. On RabbitMQ 4.4 and later, a publisher can use
-a holding queue instead. The message then waits in that one queue, and neither rounding nor slack applies.
+	return `Shows the levels in which a message with this delay waits, one after another.
 
 Examples:
   ladder explain 42s
@@ -101,6 +100,10 @@ func (c *explainCommand) Run(flags *ladderFlags, stdio streams) error {
 	}
 	if flags.wantsJSON() {
 		return writeJSON(stdio.out, chosen)
+	}
+	if len(l.HoldingQueues()) > 0 && chosen.Asked > 0 && chosen.Asked <= l.Config().MaxHoldingDelay {
+		printProse(stdio.out, "A holding queue can take this delay on RabbitMQ 4.4, without rounding or slack. Otherwise the message takes this path:")
+		fmt.Fprintln(stdio.out)
 	}
 	return printDelayPath(stdio.out, chosen, exact, slack)
 }

@@ -41,6 +41,8 @@ type ladderFlags struct {
 	QueueType *string   `help:"The type of the ladder's queues: ${enum}." enum:"quorum,classic" placeholder:"\"quorum\"" env:"LADDER_QUEUE_TYPE" group:"The ladder"`
 	Journal   bool      `help:"The ladder has a journal: declare, definitions and permissions include it, and inspect reports if it is missing. Other commands find it by themselves." env:"LADDER_JOURNAL" group:"The ladder"`
 
+	MaxHoldingDelay *duration `help:"The longest delay that may wait in a holding queue, on RabbitMQ 4.4 and later. With 0, no command declares or tests holding queues. Commands that inspect, move or remove a ladder still find existing ones." placeholder:"0" env:"LADDER_MAX_HOLDING_DELAY" group:"The ladder"`
+
 	FailedQueues []string `help:"Failed queues that you have named yourself. Those with the default name, QUEUE.failed, are found automatically." placeholder:"QUEUE" env:"LADDER_FAILED_QUEUES" group:"The ladder"`
 
 	// This flag cannot be called --by, because "timers move" already has a flag of that name.
@@ -109,10 +111,12 @@ func (f *ladderFlags) ladder() (*ladder.Ladder, error) {
 		return nil, fmt.Errorf("%w: --unit %s: must be positive", errUsage, f.Unit)
 	case f.Levels != nil && *f.Levels < 1:
 		return nil, fmt.Errorf("%w: --levels %d: must be positive", errUsage, *f.Levels)
+	case optional.OrZero(f.MaxHoldingDelay) < 0:
+		return nil, fmt.Errorf("%w: --max-holding-delay %s: must not be negative", errUsage, f.MaxHoldingDelay)
 	}
 	return ladder.New(ladder.Config{
 		Format: ladder.Format(f.Format), Name: optional.OrZero(f.Name), Unit: time.Duration(optional.OrZero(f.Unit)), Levels: optional.OrZero(f.Levels),
-		QueueType: ladder.QueueType(optional.OrZero(f.QueueType)), Journal: f.Journal,
+		QueueType: ladder.QueueType(optional.OrZero(f.QueueType)), Journal: f.Journal, MaxHoldingDelay: time.Duration(optional.OrZero(f.MaxHoldingDelay)),
 	})
 }
 

@@ -66,12 +66,6 @@ func TestFaultRemoveDeletesLeftoverHoldingQueues(t *testing.T) {
 	assert.Contains(t, r.err, "ladder-missing")
 }
 
-func TestDefinitionsIncludeHoldingQueuesOnRequest(t *testing.T) {
-	t.Parallel()
-	assert.NotContains(t, command(t, "definitions").out, "hold-")
-	assert.Contains(t, command(t, "definitions", "--holding").out, "ladder.25x1s.hold-7")
-}
-
 func TestCanaryPrintsHoldingQueues(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder

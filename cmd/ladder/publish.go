@@ -30,8 +30,8 @@ type publishCommand struct {
 
 func (publishCommand) Help() string {
 	return `Exits with 0 once the broker has confirmed the message. The ladder must exist, unless you pass --declare. Take care with --declare:
-with a wrong --levels it declares another ladder, in which no queue is bound. The message normally waits in the levels, even
-on RabbitMQ 4.4: a publisher must test the holding queues before it uses them, and the command does not wait for that test.
+with a wrong --levels it declares another ladder, in which no queue is bound. The message waits in the levels, even
+with --max-holding-delay.
 
 Examples:
   ladder publish email.delivery 42s --body hello
@@ -49,6 +49,7 @@ func (c *publishCommand) Validate() error {
 }
 
 func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	flags.MaxHoldingDelay = nil // the command would end before its publisher has tested the holding queues
 	l, err := flags.ladder()
 	if err != nil {
 		return err

@@ -1,13 +1,13 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	neturl "net/url"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -86,7 +86,7 @@ func count(ctx context.Context, l *ladder.Ladder, kind, url, managementURL strin
 	if err := json.NewDecoder(response.Body).Decode(&list); err != nil {
 		return 0, fmt.Errorf("%s: %w", target, err)
 	}
-	// The consumer adds the journal in the background, and on RabbitMQ 4.4 the publisher adds the rest.
-	background := regexp.MustCompile(regexp.QuoteMeta(l.String()) + `\.(journal|hold-|echo)`)
-	return len(slices.DeleteFunc(list, func(object json.RawMessage) bool { return background.Match(object) })), nil
+	// The consumer adds the journal in the background.
+	journal := []byte(l.JournalStream())
+	return len(slices.DeleteFunc(list, func(object json.RawMessage) bool { return bytes.Contains(object, journal) })), nil
 }

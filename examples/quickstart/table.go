@@ -60,7 +60,6 @@ func (t *table) ladder(conn *amqp.Connection, url string) {
 	config := t.l.Config()
 	t.printf("broker   RabbitMQ %v at %s, virtual host %s\n", conn.Properties["version"], conn.RemoteAddr(), uri.Vhost)
 	t.printf("ladder   %s: %d levels, unit %v, delays up to %v\n", t.l, config.Levels, config.Unit, t.l.Horizon())
-	t.printf("         Hops and objects are those of the levels. On RabbitMQ 4.4, holding queues take over after a second.\n")
 }
 
 // plan prints the way that each message will take.

@@ -72,6 +72,15 @@ func TestProberLogsEachChangeOnce(t *testing.T) {
 	})
 }
 
+func TestAnOldBrokerIsReportedOnce(t *testing.T) {
+	t.Parallel()
+	var log strings.Builder
+	d := NewDecision("ladder.25x1s", slog.New(slog.NewTextHandler(&log, nil)))
+	d.RecordProbe(1, errOldBroker)
+	d.RecordProbe(2, errOldBroker)
+	assert.Equal(t, 1, strings.Count(log.String(), "older than RabbitMQ 4.4"))
+}
+
 func TestCooldownsOutlastConnectionsAndGrow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -42,7 +42,7 @@ type Config struct {
 	SetupTimeout time.Duration
 	// Quota, if not nil, limits the channels of publishers. Several sessions can share a Quota.
 	Quota *Quota
-	// MayHold lets tests and benchmarks replace the version check in [Session.MayHold].
+	// MayHold lets tests replace the version check in [Session.MayHold].
 	MayHold MayHoldFunc
 	// Dial opens the socket; nil means a [net.Dialer]. Only tests set it.
 	Dial DialFunc

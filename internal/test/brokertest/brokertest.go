@@ -11,7 +11,7 @@
 //
 //	LADDER_AMQP_URL        a running broker, with an administrator as its user
 //	LADDER_MANAGEMENT_URL  its management API; defaults to port 15672 of the same host with the same user
-//	LADDER_HOLDING         on or off: whether tests use holding queues; defaults to on from RabbitMQ 4.4
+//	LADDER_HOLDING         if on, the integration tests use holding queues
 //	LADDER_TESTS           if all, tests get a broker even if they are not [Quick] or named with -run
 //	CI                     if true, tests without a broker fail instead of being skipped
 //

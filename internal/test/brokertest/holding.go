@@ -14,10 +14,11 @@ import (
 	"github.com/rabbitladder/ladder/internal/version"
 )
 
-const holdingVariable = "LADDER_HOLDING"
+// AlwaysHolding reports whether LADDER_HOLDING asks all integration tests to use holding queues.
+func AlwaysHolding() bool { return os.Getenv("LADDER_HOLDING") == "on" }
 
-// A holdingSite says whether the ladders of a virtual host use holding queues. Only a Connection
-// from Steered follows it.
+// A holdingSite says whether a virtual host offers holding queues to the ladders that ask for them.
+// Only a Connection from Steered follows it.
 type holdingSite struct {
 	broker   *Broker
 	native   bool // the broker holds messages itself
@@ -41,8 +42,8 @@ func Steered(c *ladder.Connection) *ladder.Connection {
 	return c
 }
 
-// UseHolding makes new steered connections to the virtual host of a URL use holding queues. On a
-// broker that cannot hold messages, a stand-in does.
+// UseHolding offers holding queues to new steered connections to the virtual host of a URL. On a
+// broker that cannot hold messages, a stand-in does. A ladder still needs a MaxHoldingDelay.
 func UseHolding(tb testing.TB, url string) {
 	tb.Helper()
 	withSite(tb, url, func(s *holdingSite) { s.on = true })
@@ -55,15 +56,15 @@ func UseLevels(tb testing.TB, url string) {
 	withSite(tb, url, func(s *holdingSite) { s.on = false })
 }
 
-// UsesHolding reports whether the virtual host of a URL is from CreateVHost and uses holding
-// queues.
-func UsesHolding(tb testing.TB, url string) bool {
+// UsesHolding reports whether a ladder asks for holding queues, and the virtual host of a URL is
+// from CreateVHost and offers them.
+func UsesHolding(tb testing.TB, l *ladder.Ladder, url string) bool {
 	tb.Helper()
 	vhost := vhostOf(tb, url)
 	holdingSites.Lock()
 	defer holdingSites.Unlock()
 	s := holdingSites.all[vhost]
-	return s != nil && s.on
+	return s != nil && s.on && l.Config().MaxHoldingDelay > 0 && len(l.HoldingQueues()) > 0
 }
 
 func vhostOf(tb testing.TB, url string) string {
@@ -92,7 +93,7 @@ func (b *Broker) addSite(vhost string) {
 	defer holdingSites.Unlock()
 	if holdingSites.all[vhost] == nil {
 		holdingSites.all[vhost] = &holdingSite{
-			broker: b, native: b.Holds(), on: os.Getenv(holdingVariable) == "on" || holdsByDefault(b.version), standIns: map[string]func(){},
+			broker: b, native: b.Holds(), on: AlwaysHolding() || b.Holds(), standIns: map[string]func(){},
 		}
 	}
 }
@@ -132,17 +133,13 @@ func (b *Broker) clusterURLs(vhost string) []string {
 	return urls
 }
 
-func holdsByDefault(brokerVersion string) bool {
-	return os.Getenv(holdingVariable) != "off" && version.SupportsDeliveryTime(brokerVersion)
-}
-
 // brokerHolds decides for a steered Connection. It starts the ladder's stand-in if one is needed.
 func brokerHolds(brokerVersion, vhost, name string) bool {
 	holdingSites.Lock()
 	defer holdingSites.Unlock()
 	s := holdingSites.all[vhost]
 	if s == nil {
-		return holdsByDefault(brokerVersion)
+		return version.SupportsDeliveryTime(brokerVersion)
 	}
 	if s.on && !s.native && s.standIns[name] == nil {
 		ctx, cancel := context.WithCancel(context.Background())

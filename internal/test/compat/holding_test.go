@@ -25,7 +25,7 @@ func TestDataInHoldingQueuesReachesReleases(t *testing.T) {
 			brokertest.UseHolding(t, s.url)
 			s.succeed(t, command, "declare", "--levels", "4", "--consumer", "mailer=welcome")
 
-			l, err := ladder.New(ladder.Config{Levels: 4})
+			l, err := ladder.New(ladder.Config{Levels: 4, MaxHoldingDelay: time.Minute})
 			require.NoError(t, err)
 			p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{s.url}})})
 			require.NoError(t, err)

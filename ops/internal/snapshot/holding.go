@@ -20,7 +20,7 @@ import (
 )
 
 // Holding describes the ladder's holding queues. From RabbitMQ 4.4, these queues delay messages
-// natively, and publishers use them instead of the levels.
+// natively, and publishers can use them instead of the levels.
 type Holding struct {
 	Queues      []string        // the holding queues that exist
 	Blocked     []string        // the holding queues whose ready messages did not drain

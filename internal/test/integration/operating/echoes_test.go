@@ -19,7 +19,7 @@ import (
 func TestFaultLostEchoesWithoutALeader(t *testing.T) {
 	t.Parallel()
 	const lost = "ladder.4x10m.echo.lost"
-	s, w := newSite(t, brokertest.Controlled(t), fixture.Slow()), new(fixture.WatchedConnection)
+	s, w := newSite(t, brokertest.Controlled(t), fixture.WithHolding(fixture.Slow())), new(fixture.WatchedConnection)
 	brokertest.UseHolding(t, s.url)
 	require.NoError(t, s.operator.Declare(fixture.Unhurried(t)))
 	for range 40 {

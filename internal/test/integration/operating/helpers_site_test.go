@@ -48,8 +48,7 @@ func newSiteIn(tb testing.TB, broker *brokertest.Broker, address string, config 
 	uri, err := amqp.ParseURI(s.url)
 	require.NoError(tb, err)
 	s.vhost = uri.Vhost
-	s.ladder, err = ladder.New(config)
-	require.NoError(tb, err)
+	s.ladder = fixture.MustLadder(tb, config)
 	s.conn, err = amqp.Dial(s.url)
 	require.NoError(tb, err)
 	tb.Cleanup(func() { _ = s.conn.Close() })
@@ -62,9 +61,7 @@ func newSiteIn(tb testing.TB, broker *brokertest.Broker, address string, config 
 func (s *site) beside(config ladder.Config, change ...func(*ops.Config)) *site {
 	s.Helper()
 	other := *s
-	var err error
-	other.ladder, err = ladder.New(config)
-	require.NoError(s, err)
+	other.ladder = fixture.MustLadder(s, config)
 	other.operator = other.newOperator(change...)
 	return &other
 }
@@ -80,6 +77,9 @@ func (s *site) newOperator(change ...func(*ops.Config)) *ops.Operator {
 	s.Cleanup(o.Close)
 	return o
 }
+
+// holdingFlag matches the flag that suggested commands have with LADDER_HOLDING=on.
+const holdingFlag = `(--max-holding-delay \S+ )?`
 
 func withoutAPI(c *ops.Config) { c.ManagementURL = "" }
 

@@ -82,7 +82,8 @@ func TestFaultMoveCountsHeldMessages(t *testing.T) {
 
 func TestFaultCanaryTestsHoldingQueues(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 2})
+	// The canary's delays are longer than this limit.
+	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 2, MaxHoldingDelay: 100 * time.Millisecond})
 	canary := func() *ops.CanaryReport {
 		report, err := s.operator.Canary(fixture.Unhurried(t), ops.CanaryConfig{Random: -1, Tolerance: testwait.Limit})
 		require.NoError(t, err)
@@ -100,7 +101,7 @@ func TestFaultCanaryTestsHoldingQueues(t *testing.T) {
 	assert.Empty(t, report.HoldingUntested)
 
 	brokertest.UseHolding(t, s.url)
-	assert.Contains(t, canary().HoldingUntested, "ladder declare")
+	assert.Contains(t, canary().HoldingUntested, "`ladder --max-holding-delay 100ms --levels 2 declare`")
 
 	require.NoError(t, s.operator.Declare(fixture.Unhurried(t)))
 	s.until("the holding queues are tested", func() bool {
@@ -128,9 +129,34 @@ func TestFaultCanaryTestsHoldingQueues(t *testing.T) {
 	assert.Equal(t, ops.PathSkipped, pathOf(t, report, ops.PathHolding).Result)
 }
 
+func TestDeclareRebindsOnlyExistingHoldingQueues(t *testing.T) {
+	t.Parallel()
+	s := deployedWithHolding(t, fixture.Slow())
+	plain, err := ladder.New(fixture.Slow())
+	require.NoError(t, err)
+	inOrder(deleteQueue("PREFIX.hold-7"), unbind("PREFIX.hold-2", "PREFIX.hold-2", "#"))(s)
+	require.NoError(t, s.operator.For(plain).Declare(fixture.Unhurried(t)))
+	report := s.inspect()
+	assert.Len(t, report.Holding, 7)
+	require.Len(t, report.Notes, 1)
+	assert.Contains(t, report.Notes[0], "cannot reach 1 of the holding queues")
+}
+
+func TestDeclareNeedsNoPermissionForUnusedHoldingQueues(t *testing.T) {
+	t.Parallel()
+	s := deployedWithHolding(t, fixture.Slow())
+	plain, err := ladder.New(fixture.Slow())
+	require.NoError(t, err)
+	const names = `^ladder\.4x10m\.(?!hold-|echo)`
+	url := s.user(ops.Permissions{Configure: names, Write: names, Read: names})
+	asking := s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(url) })
+	require.ErrorIs(t, asking.Declare(fixture.Unhurried(t)), ladder.ErrAccessRefused)
+	require.NoError(t, asking.For(plain).Declare(fixture.Unhurried(t)))
+}
+
 func TestPassiveUsersUseImportedHoldingQueues(t *testing.T) {
 	t.Parallel()
-	s, ctx := newSite(t, brokertest.For(t).Broker, fixture.Slow(fixture.Named("a+b"))), fixture.Unhurried(t)
+	s, ctx := newSite(t, brokertest.For(t).Broker, fixture.WithHolding(fixture.Slow(fixture.Named("a+b")))), fixture.Unhurried(t)
 	brokertest.UseHolding(t, s.url)
 	text, err := ops.Definitions(s.ladder, ops.DefinitionsConfig{VHost: s.vhost, Holding: true})
 	require.NoError(t, err)

@@ -17,12 +17,14 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// deployedWithHolding returns a site whose operator has declared the holding queues.
+// deployedWithHolding returns a site with holding queues. Its ladder asks for them, but that of its
+// operator does not, because operations must handle the holding queues of other programs.
 func deployedWithHolding(t *testing.T, config ladder.Config) *site {
 	t.Helper()
-	s := newSite(t, brokertest.For(t).Broker, config)
+	s := newSite(t, brokertest.For(t).Broker, fixture.WithHolding(config))
 	brokertest.UseHolding(t, s.url)
 	require.NoError(t, s.operator.Declare(fixture.Unhurried(t)))
+	s.operator = s.beside(config).operator
 	return s
 }
 
@@ -123,7 +125,7 @@ func TestFaultRemoveNoticesABrokenFence(t *testing.T) {
 		return answer
 	}})
 	stale.Store(true)
-	s.operator = s.newOperator(func(c *ops.Config) { c.ManagementURL = address })
+	s.operator = s.beside(fixture.Slow(), func(c *ops.Config) { c.ManagementURL = address }).operator
 	p := s.passiveHolder()
 	ended, _ := s.beginRemove()
 	require.NoError(t, s.operator.Declare(ctx))

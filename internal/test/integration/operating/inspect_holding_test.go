@@ -50,7 +50,8 @@ func TestFaultInspectCountsHeldMessages(t *testing.T) {
 	assert.Empty(t, s.inspect().Holding)
 	assert.Empty(t, glance(unmanaged).Unseen)
 
-	p := fixture.HoldingPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.ConnectionTo(s.url)})
+	// The operators see the messages although only the publisher asks for holding queues.
+	p := fixture.HoldingPublisher(t, fixture.MustLadder(t, fixture.WithHolding(fixture.Slow())), ladder.PublisherConfig{Connection: fixture.ConnectionTo(s.url)})
 	for range 3 {
 		require.NoError(t, p.PublishDelayed(fixture.Unhurried(t), boundDestination, time.Hour, amqp.Publishing{}))
 	}
@@ -109,6 +110,7 @@ func TestInspectChecksHoldingObjects(t *testing.T) {
 	assert.Zero(t, report.Waiting)
 	require.Len(t, report.Notes, 1)
 	assert.Contains(t, report.Notes[0], "3 of the holding queues")
+	assert.Contains(t, report.Notes[0], "declare` with --max-holding-delay")
 
 	for _, c := range []struct {
 		key      string

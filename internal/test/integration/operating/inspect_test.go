@@ -312,7 +312,7 @@ func TestInspectShowsParkedMessagesOfASibling(t *testing.T) {
 		queueLike(stranger, nil)(old)
 	}
 	finding, report := old.beside(ladder.Config{}).reports(ops.OtherGeometry, "ladder ladder.4x10m", "It holds 7 messages in its parking queue")
-	assert.Contains(t, finding.Remedy, "`ladder migrate --from-levels 4 --from-unit 10m0s --from-queue-type classic`")
+	assert.Regexp(t, "`ladder "+holdingFlag+"migrate --from-levels 4 --from-unit 10m0s --from-queue-type classic`", finding.Remedy)
 	require.Len(t, report.Siblings, 1)
 	assert.Equal(t, old.ladder.Config(), report.Siblings[0].Ladder.Config())
 	require.Len(t, report.Siblings[0].Parking.Sample, 5)

@@ -30,7 +30,7 @@ func TestFaultJournalListsWhatReallyWaits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			const messages = 3000
-			s, ctx := newSite(t, brokertest.For(t).Broker, journalled), fixture.Unhurried(t)
+			s, ctx := newSite(t, brokertest.For(t).Broker, fixture.WithHolding(journalled)), fixture.Unhurried(t)
 			use(t, s.url)
 			require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "hooks", Destinations: []string{"hook"}}))
 			var batch []ladder.Message

@@ -94,7 +94,7 @@ func TestInspectAJournal(t *testing.T) {
 	unaware, blind, name := s.beside(plus), s.newOperator(withoutAPI), s.ladder.JournalStream()
 	assert.Equal(t, []string{"journal-missing of stream " + name}, s.journalFindings(s.operator))
 	assert.Equal(t, []string{"journal-missing of stream " + name}, s.journalFindings(blind))
-	assert.Contains(t, s.finds(ops.JournalMissing, "").Remedy, "`ladder --journal --name 'a+b' --unit 50ms --levels 4 declare`")
+	assert.Regexp(t, "`ladder --journal "+holdingFlag+"--name 'a[+]b' --unit 50ms --levels 4 declare`", s.finds(ops.JournalMissing, "").Remedy)
 	unaware.healthy()
 	assert.Nil(t, unaware.inspect().Journal)
 

@@ -33,7 +33,7 @@ func TestExchangeRoutesLikeADirectPublish(t *testing.T) {
 	for name, use := range map[string]func(testing.TB, string){"levels": brokertest.UseLevels, "holding": brokertest.UseHolding} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l, url := fixture.MustLadder(t, ladder.Config{Unit: 10 * time.Millisecond, Levels: 6}), brokertest.VHost(t)
+			l, url := fixture.MustLadder(t, fixture.WithHolding(ladder.Config{Unit: 10 * time.Millisecond, Levels: 6})), brokertest.VHost(t)
 			use(t, url)
 			var observed fixture.Outcomes
 			connection := fixture.Patient(url)

@@ -168,12 +168,12 @@ func TestFaultMemoryAlarm(t *testing.T) {
 	patient, cancelPatient := context.WithTimeout(t.Context(), 12*time.Second)
 	defer cancelPatient()
 	err = p.PublishDelayed(patient, "work", 20*time.Minute, amqp.Publishing{})
-	for err == nil && brokertest.UsesHolding(t, target) { // the next connection takes its first messages
+	for err == nil && brokertest.UsesHolding(t, l, target) { // the next connection takes its first messages
 		err = p.PublishDelayed(patient, "work", 20*time.Minute, amqp.Publishing{})
 	}
 	require.ErrorIs(t, err, ladder.ErrBlocked)
 	_, names := o.Seen()
-	if brokertest.UsesHolding(t, target) { // a blocked held message ends one connection
+	if brokertest.UsesHolding(t, l, target) { // a blocked held message ends one connection
 		names = names[slices.Index(names, "lost")+1:]
 	}
 	assert.NotContains(t, names, "lost")

@@ -27,7 +27,7 @@ type holdingSetting struct {
 
 func newHoldingSetting(t *testing.T, url string, config ladder.Config) holdingSetting {
 	t.Helper()
-	l := fixture.MustLadder(t, config)
+	l := fixture.MustLadder(t, fixture.WithHolding(config))
 	brokertest.UseHolding(t, url)
 	ch := fixture.Declare(t, l, url)
 	fixture.DeclareBound(t, ch, l, "work", "work")
@@ -35,7 +35,44 @@ func newHoldingSetting(t *testing.T, url string, config ladder.Config) holdingSe
 }
 
 // brisk configures a ladder whose levels deliver during a test.
-var brisk = ladder.Config{Levels: 3, Unit: time.Second}
+var brisk = fixture.WithHolding(ladder.Config{Levels: 3, Unit: time.Second})
+
+func TestNothingIsHeldUnlessAProgramAsks(t *testing.T) {
+	t.Parallel()
+	const limit = 5 * time.Minute
+	config, url, w := fixture.Slow(), brokertest.VHost(t), new(fixture.WatchedConnection)
+	brokertest.UseHolding(t, url)
+	plain, err := ladder.New(config)
+	require.NoError(t, err)
+	shared, arrived := w.Config(url, false), make(chan time.Duration, 1)
+	p := fixture.NewPublisher(t, plain, shared)
+	fixture.Start(t, plain, ladder.ConsumerConfig{Connection: shared.Connection, Queue: "mailer", Destinations: []string{"mail"}},
+		func(_ context.Context, d *ladder.Delivery) error {
+			arrived <- d.Lateness
+			return nil
+		})
+	require.ErrorContains(t, fixture.Internals.AwaitHolding(fixture.Unhurried(t), p), "does not use holding queues")
+	conn := fixture.OpenConnection(t, url)
+	for _, q := range plain.Holding().Queues { // no echo can be sent without these
+		_, err := fixture.ChannelOn(t, conn).QueueDeclarePassive(q.Name, true, false, false, false, nil)
+		require.ErrorContains(t, err, "NOT_FOUND")
+	}
+	assert.NotContains(t, w.Log.String(), "holding queues")
+
+	// Each publisher follows its own setting, although they share the ladder and the connection.
+	config.MaxHoldingDelay = limit
+	limited := fixture.HoldingPublisher(t, fixture.MustLadder(t, config), shared)
+	unlimited := fixture.HoldingPublisher(t, fixture.MustLadder(t, fixture.WithHolding(fixture.Slow())), shared)
+	assert.False(t, w.Publish(t, p, limit).Held)
+	assert.True(t, w.Publish(t, limited, limit).Held)
+	assert.False(t, w.Publish(t, limited, limit+1).Held)
+	assert.True(t, w.Publish(t, unlimited, limit+1).Held)
+	fixture.WaitForCount(t, url, plain.Level(0), 2)
+
+	// In the levels, this message would outlast the test.
+	require.NoError(t, limited.PublishDelayed(fixture.Unhurried(t), "mail", time.Second, amqp.Publishing{}))
+	assert.GreaterOrEqual(t, fixture.Receive(t, arrived), time.Duration(0), brokertest.LostOrEarly)
+}
 
 // In the levels of a slow ladder, each of these messages would outlast the test.
 func TestHeldMessagesAreNotRounded(t *testing.T) {

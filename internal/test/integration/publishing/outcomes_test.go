@@ -38,7 +38,7 @@ func TestObserverIsToldOutcomes(t *testing.T) {
 	for i := range events {
 		assert.Positive(t, events[i].Duration)
 	}
-	level, hops, held := 3, 3, brokertest.UsesHolding(t, url)
+	level, hops, held := 3, 3, brokertest.UsesHolding(t, l, url)
 	if held {
 		level, hops = -1, 1
 	}
@@ -118,7 +118,7 @@ func TestActivePublisherHeals(t *testing.T) {
 	ch := fixture.OpenChannel(t, url)
 	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
 	var opts []ladder.RemoveOption
-	if brokertest.UsesHolding(t, url) {
+	if brokertest.UsesHolding(t, l, url) {
 		opts = append(opts, ladder.Force())
 	}
 	require.NoError(t, l.Remove(testwait.Context(t), ch, opts...))
