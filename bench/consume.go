@@ -124,7 +124,7 @@ func backlogArguments() amqp.Table {
 
 // fill declares the queue, and returns when all messages are in it.
 func (b backlog) fill(ctx context.Context) (err error) {
-	publisher, err := ladder.NewPublisher(b.ladder, ladder.PublisherConfig{Connection: onLevels(&ladder.Connection{URLs: []string{b.url}})})
+	publisher, err := ladder.NewPublisher(b.ladder, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{b.url}}})
 	if err != nil {
 		return err
 	}

@@ -89,7 +89,7 @@ func deadline(ctx context.Context, l *lab) (_ *section, err error) {
 func allDueAt(
 	ctx context.Context, l *lab, of *ladder.Ladder, arriving *sink, messages int, ahead, jitter time.Duration,
 ) (needed, last time.Duration, late []time.Duration, err error) {
-	publisher, err := ladder.NewPublisher(of, ladder.PublisherConfig{Connection: onLevels(&ladder.Connection{URLs: []string{l.url}})})
+	publisher, err := ladder.NewPublisher(of, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{l.url}}})
 	if err != nil {
 		return 0, 0, nil, err
 	}

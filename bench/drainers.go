@@ -37,7 +37,7 @@ func drainBare(ctx context.Context, b backlog, handled func()) error {
 
 func drainConsumer(ctx context.Context, b backlog, handled func()) error {
 	c, err := ladder.NewConsumer(b.ladder, ladder.ConsumerConfig{
-		Connection: onLevels(&ladder.Connection{URLs: []string{b.url}}), Queue: b.queue, Prefetch: b.prefetch, Concurrency: b.handlers,
+		Connection: &ladder.Connection{URLs: []string{b.url}}, Queue: b.queue, Prefetch: b.prefetch, Concurrency: b.handlers,
 	})
 	if err != nil {
 		return err

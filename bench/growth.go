@@ -39,7 +39,7 @@ func growth(ctx context.Context, l *lab) (_ *section, err error) {
 			if err != nil {
 				return err
 			}
-			publisher, err := ladder.NewPublisher(one, ladder.PublisherConfig{Connection: onLevels(&ladder.Connection{URLs: []string{url}})})
+			publisher, err := ladder.NewPublisher(one, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{url}}})
 			if err != nil {
 				return err
 			}

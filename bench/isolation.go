@@ -128,7 +128,7 @@ func (h harm) measure(ctx context.Context, broker *brokertest.Broker, vhost stri
 	); err != nil {
 		return r, err
 	}
-	on.publisher, err = ladder.NewPublisher(on.ladder, ladder.PublisherConfig{Connection: onLevels(&ladder.Connection{URLs: []string{broker.UserURL(limitedUser, limitedUser, vhost)}})})
+	on.publisher, err = ladder.NewPublisher(on.ladder, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{broker.UserURL(limitedUser, limitedUser, vhost)}}})
 	if err != nil {
 		return r, err
 	}

@@ -106,7 +106,7 @@ func journalOperator(url string) (*ops.Operator, *ladder.Connection, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	connection := onLevels(&ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.DiscardHandler)})
+	connection := &ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.DiscardHandler)}
 	operator, err := ops.New(ops.Config{Ladder: l, Connection: connection})
 	return operator, connection, err
 }

@@ -98,7 +98,7 @@ func (r *customersRun) run(ctx context.Context, url string) error {
 		return err
 	}
 	config := ladder.ConsumerConfig{
-		Connection: onLevels(&ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.DiscardHandler)}), Queue: sinkName,
+		Connection: &ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.DiscardHandler)}, Queue: sinkName,
 	}
 	if r.keyed {
 		config.Key = func(d *ladder.Delivery) string {

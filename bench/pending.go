@@ -161,7 +161,7 @@ func newBasin(ctx context.Context, l *ladder.Ladder) (*basin, error) {
 	if err != nil {
 		return nil, err
 	}
-	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: onLevels(&ladder.Connection{URLs: []string{url}})})
+	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{url}}})
 	if err != nil {
 		return nil, errors.Join(err, broker.Close()) //nolint:contextcheck // it ends when ctx has ended, too
 	}

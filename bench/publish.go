@@ -19,7 +19,7 @@ func publish(ctx context.Context, l *lab) (_ *section, err error) {
 	if err != nil {
 		return nil, err
 	}
-	publisher, err := ladder.NewPublisher(ours, ladder.PublisherConfig{Connection: onLevels(&ladder.Connection{URLs: []string{l.url}})})
+	publisher, err := ladder.NewPublisher(ours, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{l.url}}})
 	if err != nil {
 		return nil, err
 	}

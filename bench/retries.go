@@ -32,7 +32,7 @@ func retries(ctx context.Context, l *lab) (*section, error) {
 	if err != nil {
 		return nil, err
 	}
-	connection := onLevels(&ladder.Connection{URLs: []string{l.url}, Logger: slog.New(slog.DiscardHandler)})
+	connection := &ladder.Connection{URLs: []string{l.url}, Logger: slog.New(slog.DiscardHandler)}
 	operator, err := ops.New(ops.Config{Ladder: ours, Connection: connection})
 	if err != nil {
 		return nil, err

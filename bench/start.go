@@ -143,7 +143,7 @@ func (s starter) timed(url string, ready func()) (took time.Duration, err error)
 // quietly returns a Connection that logs only warnings and errors.
 func quietly(url string) *ladder.Connection {
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	return onLevels(&ladder.Connection{URLs: []string{url}, Logger: logger})
+	return &ladder.Connection{URLs: []string{url}, Logger: logger}
 }
 
 // startDelay fits into the quick run's ladder.

@@ -60,7 +60,7 @@ func withStation(ctx context.Context, l *lab, title string, measure func(*statio
 	if err != nil {
 		return nil, err
 	}
-	if s.publisher, err = ladder.NewPublisher(one, ladder.PublisherConfig{Connection: onLevels(&ladder.Connection{URLs: []string{l.url}})}); err != nil {
+	if s.publisher, err = ladder.NewPublisher(one, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{l.url}}}); err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, s.publisher.Close(context.WithoutCancel(ctx))) }()
