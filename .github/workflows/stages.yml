@@ -17,6 +17,10 @@ on:
         description: A tag of the official image
         type: string
         default: "17.9"
+      holding:
+        description: Whether the integration tests of all stages use holding queues
+        type: boolean
+        default: false
 
 permissions:
   contents: read
@@ -40,7 +44,8 @@ jobs:
           STAGES: ${{ inputs.stages }}
           LADDER_BROKER_IMAGE: rabbitmq:${{ inputs.rabbitmq }}
           LADDER_POSTGRES_IMAGE: postgres:${{ inputs.postgresql }}
+          LADDER_HOLDING: ${{ inputs.holding && 'on' || '' }}
         # Root installs the tools that a stage lacks.
         run: |
           read -ra stages <<<"$STAGES"
-          sudo --preserve-env=GITHUB_ACTIONS,LADDER_BROKER_IMAGE,LADDER_POSTGRES_IMAGE env "PATH=$PATH" bash .ci/run "${stages[@]}"
+          sudo --preserve-env=GITHUB_ACTIONS,LADDER_BROKER_IMAGE,LADDER_POSTGRES_IMAGE,LADDER_HOLDING env "PATH=$PATH" bash .ci/run "${stages[@]}"

@@ -21,6 +21,13 @@ jobs:
     with:
       stages: ${{ matrix.stages }}
       rabbitmq: ${{ matrix.tag }}
+  holding:
+    name: RabbitMQ 4.4, faults with holding queues
+    uses: ./.github/workflows/stages.yml
+    with:
+      stages: faults
+      rabbitmq: 4.4-management
+      holding: true
   postgresql:
     name: PostgreSQL ${{ matrix.tag }}
     strategy:
