@@ -1,0 +1,120 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/wire"
+)
+
+// This file decides how long a message that was read from a level must still wait.
+
+// prepare returns the message to republish with its due time, or an error if the message must stay.
+func (r *rescheduler) prepare(level int, raw amqp.Delivery) (wire.Republished, error) {
+	l := r.from.client.Ladder
+	units, destination, err := l.ParseKey(wire.LadderKey(&raw))
+	if hasCopiedCC(l, &raw) {
+		err = errCopiedCC
+	}
+	if err != nil {
+		return wire.Republished{}, err
+	}
+	d := l.ParseDelivery(raw)
+	if r.targetRoutes != nil {
+		if destination, err = resolveDestination(r.targetRoutes, destination, d); err != nil {
+			return wire.Republished{}, err
+		}
+	}
+	now, unit := time.Now(), l.Config().Unit
+	if level == noLevel {
+		due, err := readyMessageDueTime(now, d.NotBefore, raw.Expiration, r.from.config.Allowance)
+		return wire.Republished{Delivery: &d.Delivery, Target: wire.ThroughLadder, Destination: destination, NotBefore: due}, err
+	}
+	// At worst, the message still has to wait in this level and in all lower levels of its key.
+	latest := now.Add(time.Duration(units&(1<<(level+1)-1)) * unit)
+	// The header ladder-not-before can be missing, or wrong if a program sets it itself.
+	isWrong := d.NotBefore.Before(now.AddDate(-1, 0, 0)) || d.NotBefore.After(latest.Add(time.Minute))
+	switch {
+	case isWrong && r.from == r.to:
+		return wire.Republished{}, errInvalidNotBefore
+	case isWrong:
+		d.NotBefore = latest
+	case !r.from.client.Format.HasDueTimes:
+		// Another library's header can be stale, so wait at least for the remaining lower levels.
+		if least := now.Add(time.Duration(units&(1<<level-1)) * unit); d.NotBefore.Before(least) {
+			d.NotBefore = least
+		}
+	}
+	return wire.Republished{Delivery: &d.Delivery, Target: wire.ThroughLadder, Destination: destination, NotBefore: d.NotBefore}, nil
+}
+
+// hasCopiedCC reports whether both the routing key and the header CC have a ladder's key. That
+// happens if another program delays a message from an exchange again, with all its headers.
+func hasCopiedCC(l *ladder.Ladder, raw *amqp.Delivery) bool {
+	_, hasCC := wire.LadderCC(raw.Headers)
+	_, _, err := l.ParseKey(raw.RoutingKey)
+	return hasCC && err == nil
+}
+
+var errCopiedCC = errors.New("its due time is unknown, because its publisher has copied the header CC of an earlier delay: that program must remove CC")
+
+var errInvalidNotBefore = errors.New("its header " + ladder.HeaderNotBefore + " is missing or impossible: it must be the time at which the message is due, in milliseconds since 1970")
+
+// errAboutToExpire means that a message has just become due and will leave its holding queue soon.
+var errAboutToExpire = errors.New("it is about to leave its holding queue")
+
+// readyMessageDueTime returns when a ready message of a holding queue is due. An error says why the
+// message must stay in that queue.
+//
+// The message could be read, so its TTL has not run out. The broker does not say how much is left.
+// To be sure that the message is not early, it must wait for the whole TTL again.
+func readyMessageDueTime(now, notBefore time.Time, expiration string, allowance time.Duration) (time.Time, error) {
+	ms, err := strconv.ParseInt(expiration, 10, 64)
+	expires, delay, overdue := err == nil, time.Duration(ms)*time.Millisecond, now.Sub(notBefore)
+	isWrong := notBefore.Before(now.AddDate(-1, 0, 0)) || expires && -overdue > delay+time.Minute
+	switch {
+	case isWrong && !expires:
+		return time.Time{}, errInvalidNotBefore
+	case isWrong:
+		return now.Add(delay), nil
+	case !expires || overdue < -maxClockDifference: // the broker did not delay this message
+		return notBefore, nil
+	case overdue < 2*maxClockDifference:
+		return time.Time{}, errAboutToExpire
+	case delay-overdue > allowance:
+		return time.Time{}, fmt.Errorf("it blocks its holding queue until it expires: its publisher's clock may be behind, "+
+			"so a copy would have to wait all of %s again", delay.Round(time.Second))
+	}
+	return now.Add(delay), nil
+}
+
+// requireSameClock returns an error if this machine's clock is maxClockDifference or more from the
+// broker's. Messages would be early or late by the difference.
+func (o *Operator) requireSameClock(ctx context.Context) error {
+	ahead, err := o.client.Management.ClockDifference(ctx)
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	if ahead.Abs() < maxClockDifference {
+		return nil
+	}
+	direction := "ahead of"
+	if ahead < 0 {
+		direction = "behind"
+	}
+	return fmt.Errorf("ladder: this machine's clock is about %s %s the broker's, which would make messages early or late: correct it, or use another machine",
+		ahead.Abs().Round(time.Second), direction)
+}
+
+// maxClockDifference is how far this machine's clock may be from the broker's. It allows one
+// second, plus half a second because the broker reports only whole seconds.
+const maxClockDifference = 1500 * time.Millisecond
