@@ -77,6 +77,9 @@ func describeResult(result ops.Result, done string, err error) (string, error) {
 		err = errors.Join(err, errors.New("another reader held messages of this queue, and they were skipped: try again"))
 	}
 	done = humanize.Count(result.Done, "message") + " " + done + "."
+	if result.DroppedUserIDs > 0 {
+		done += " " + humanize.Count(result.DroppedUserIDs, "message") + " lost the UserId, because the page's user lacks the tag impersonator."
+	}
 	if len(result.Unseen) > 0 {
 		done += " (" + strings.Join(result.Unseen, "; ") + ")"
 	}

@@ -10,6 +10,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
@@ -34,7 +35,7 @@ func (r *rescheduler) prepare(level int, raw amqp.Delivery) (wire.Republished, e
 	now, unit := time.Now(), l.Config().Unit
 	if level == noLevel {
 		due, err := readyMessageDueTime(now, d.NotBefore, raw.Expiration, r.from.config.Allowance)
-		return wire.Republished{Delivery: &d.Delivery, Target: wire.ThroughLadder, Destination: destination, NotBefore: due}, err
+		return wire.Republished{Delivery: &d.Delivery, Target: wire.ThroughLadder, Destination: destination, NotBefore: due, Margin: r.clockMargin}, err
 	}
 	// At worst, the message still has to wait in this level and in all lower levels of its key.
 	latest := now.Add(time.Duration(units&(1<<(level+1)-1)) * unit)
@@ -51,7 +52,8 @@ func (r *rescheduler) prepare(level int, raw amqp.Delivery) (wire.Republished, e
 			d.NotBefore = least
 		}
 	}
-	return wire.Republished{Delivery: &d.Delivery, Target: wire.ThroughLadder, Destination: destination, NotBefore: d.NotBefore}, nil
+	margin := min(r.clockMargin, max(latest.Sub(d.NotBefore), 0))
+	return wire.Republished{Delivery: &d.Delivery, Target: wire.ThroughLadder, Destination: destination, NotBefore: d.NotBefore, Margin: margin}, nil
 }
 
 // hasCopiedCC reports whether both the routing key and the header CC have a ladder's key. That
@@ -94,24 +96,25 @@ func readyMessageDueTime(now, notBefore time.Time, expiration string, allowance 
 	return now.Add(delay), nil
 }
 
-// requireSameClock returns an error if this machine's clock is maxClockDifference or more from the
-// broker's. Messages would be early or late by the difference.
-func (o *Operator) requireSameClock(ctx context.Context) error {
+// measureClockMargin returns the most that this machine's clock can be ahead of the broker's. A
+// republished message must wait that much longer, so that it cannot be early. A difference of
+// maxClockDifference or more is an error, because nobody knows which clock the publishers share.
+func (o *Operator) measureClockMargin(ctx context.Context) (time.Duration, error) {
 	ahead, err := o.client.Management.ClockDifference(ctx)
 	if ctx.Err() != nil {
-		return context.Cause(ctx)
+		return 0, context.Cause(ctx)
 	}
 	if err != nil {
-		return err
+		return 0, err
 	}
 	if ahead.Abs() < maxClockDifference {
-		return nil
+		return max(ahead+management.ClockAccuracy, 0), nil
 	}
 	direction := "ahead of"
 	if ahead < 0 {
 		direction = "behind"
 	}
-	return fmt.Errorf("ladder: this machine's clock is about %s %s the broker's, which would make messages early or late: correct it, or use another machine",
+	return 0, fmt.Errorf("ladder: this machine's clock is about %s %s the broker's, which would make messages early or late: correct it, or use another machine",
 		ahead.Abs().Round(time.Second), direction)
 }
 

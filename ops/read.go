@@ -9,12 +9,10 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
-	"github.com/rabbitladder/ladder/internal/version"
+	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/reader"
-	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
 // A Result counts the messages that an operation has read.
@@ -34,6 +32,16 @@ type Result struct {
 	Shared bool `json:"shared,omitempty"`
 	// Holding is how many messages are still in holding queues after [Operator.Move].
 	Holding int `json:"holding,omitempty"`
+	// DroppedUserIDs is how many waiting, parked or stopped messages were republished without their
+	// UserId. RabbitMQ accepts another user's name there only from a user with the tag impersonator.
+	DroppedUserIDs int `json:"dropped_user_ids,omitempty"`
+}
+
+func (r *Result) addDone(m *wire.Republished) {
+	r.Done++
+	if m.LostUserID {
+		r.DroppedUserIDs++
+	}
 }
 
 func (r *Result) addError(err error) {
@@ -45,17 +53,8 @@ func (r *Result) addError(err error) {
 
 const maxResultErrors = 100
 
-// readQueueInSession calls f with a reader of the queue, then requeues the messages that f kept.
-func (o *Operator) readQueueInSession(ctx context.Context, s *session.Session, queue string, f func(*reader.Reader) error) error {
-	if err := o.requireReadable(ctx, s, queue); err != nil {
-		return err
-	}
-	r := &reader.Reader{Session: s, Queue: queue, Limit: o.maxMessages, IdleTimeout: reader.LevelIdleTimeout, Poll: o.useBasicGet}
-	defer r.Abandon(ctx)
-	err := f(r)
-	if err == nil {
-		err = r.Requeue(ctx)
-	}
+// explainReadError adds the queue and the likely cause to an error, which can be nil.
+func (o *Operator) explainReadError(ctx context.Context, queue string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -77,7 +76,7 @@ func (o *Operator) drop(
 	if strings.TrimSpace(note) == "" {
 		return result, fmt.Errorf("%w: note is empty: say why the messages are deleted", ladder.ErrInvalidConfig)
 	}
-	err := o.readQueue(ctx, queue, &result.Shared, func(r *reader.Reader) error {
+	err := o.readQueue(ctx, queue, &result, func(r *reader.Reader) error {
 		return r.Batches(ctx, func(batch []amqp.Delivery) error {
 			for _, raw := range batch {
 				destination, chosen, err := decide(raw)
@@ -110,37 +109,7 @@ func (o *Operator) drop(
 	return result, err
 }
 
-// ErrDelayedRetry means that a queue was not read, because it uses RabbitMQ 4.3's delayed retry,
-// which hides each requeued message for a while. All operations that list, replay, drop or move
-// messages check for that feature, but only if they can reach the management API.
-var ErrDelayedRetry = errors.New("ladder: the queue hides messages that are read and put back")
-
-func (o *Operator) requireReadable(ctx context.Context, conn *session.Session, queue string) error {
-	s := &snapshot.Snapshot{Broker: snapshot.Broker{Version: conn.Version()}}
-	if o.client.Management == nil || version.Before(s.Broker.Version, 4, 3, 0) {
-		return nil
-	}
-	q, err := o.client.Management.Queue(ctx, o.client.VHost, queue)
-	if err == nil && q.Type == string(ladder.Quorum) {
-		_ = snapshot.ReadPolicies(ctx, &o.client, s) // on failure, q's effective policy definition is used
-	}
-	switch {
-	case s.DelaysRequeues(q):
-		advice := `override its argument with a policy that sets this key to "disabled"`
-		for _, p := range s.PolicyValues(q, snapshot.DelayedRetryType) {
-			advice = "change " + p.Source + " so that it does not apply to the queue"
-		}
-		return fmt.Errorf("%w: %s has %s: %s, and try again", ErrDelayedRetry, queue, snapshot.DelayedRetryType, advice)
-	case err == nil || errors.Is(err, management.ErrNotFound):
-		return ctx.Err()
-	case broker.CanContinueWithoutAPI(ctx, err):
-		o.client.Logger.WarnContext(ctx, "ladder: could not check whether a policy hides messages that are put back, reading the queue anyway", "queue", queue, "error", err)
-		return nil
-	}
-	return err
-}
-
-// withoutManagementAPI returns a copy of o that uses only AMQP, and so skips requireReadable. The
+// withoutManagementAPI returns a copy of o that uses only AMQP, and so skips checkReadable. The
 // caller must have checked that reading the queue neither drops nor hides messages.
 func (o *Operator) withoutManagementAPI() *Operator {
 	other := *o
@@ -160,7 +129,8 @@ type Scan struct {
 
 // scan calls f with the messages of a queue, and leaves them there.
 func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery) (more bool)) (result Scan, err error) {
-	err = o.readQueue(ctx, queue, &result.Shared, func(r *reader.Reader) error {
+	var read Result
+	err = o.readQueue(ctx, queue, &read, func(r *reader.Reader) error {
 		r.ReadOnly = true
 		defer func() { result.Unread = max(r.Length-result.Read, 0) }()
 		for more := true; more; {
@@ -179,6 +149,7 @@ func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery)
 		}
 		return nil
 	})
+	result.Shared = read.Shared
 	return result, err
 }
 
@@ -199,32 +170,42 @@ func listMessages[T any](ctx context.Context, o *Operator, queue string, limit i
 // maxListBytes limits the total size of the bodies in a list, because the whole list is in memory.
 const maxListBytes = 64 << 20
 
-// readQueue opens a connection, and calls f with a reader of a parking or failed queue. *shared is
-// set if f may have missed messages because another client was reading too.
-func (o *Operator) readQueue(ctx context.Context, queue string, shared *bool, f func(*reader.Reader) error) error {
+// readQueue opens a connection, calls f with a reader of a queue that is not a level, and requeues
+// the messages that f kept. It sets result.Shared if another client may have hidden messages.
+func (o *Operator) readQueue(ctx context.Context, queue string, result *Result, f func(*reader.Reader) error) error {
 	return o.client.WithSession(ctx, func(s *session.Session) error {
-		settled := false
-		// Make sure that the broker receives all acknowledgements, even if f fails or panics.
-		defer func() {
-			if !settled {
+		limit, err := o.checkReadable(ctx, s, queue)
+		if err != nil {
+			return err
+		}
+		if limit != nil && !o.takesAll {
+			// An empty queue has nothing to lose. It is not read, because a message could arrive.
+			if state, err := broker.Count(ctx, s, queue); err == nil && state.Messages+state.Consumers == 0 {
+				return nil
+			}
+			return fmt.Errorf("%w, or replay all messages, without a filter", limit.err())
+		}
+		r := &reader.Reader{Session: s, Queue: queue, Limit: o.maxMessages, Poll: o.useBasicGet, Done: o.shouldStop}
+		r.OnlyDueMessages = queue != o.client.Ladder.StoppedQueue()
+		if r.Limit == 0 {
+			r.MaxWait = reader.ContentionTimeout
+		}
+		back := false
+		defer func() { // makes sure that the broker receives all acknowledgements, even if f panics
+			if r.Abandon(ctx); !back || !r.ReadOnly {
 				session.Linger(context.WithoutCancel(ctx), s.Channel)
 			}
 		}()
-		return o.readQueueInSession(ctx, s, queue, func(r *reader.Reader) error {
-			r.IdleTimeout, r.Done, r.OnlyDueMessages = reader.DefaultIdleTimeout, o.shouldStop, true
-			if r.Limit == 0 {
-				r.MaxWait = reader.ContentionTimeout
-			}
-			if err := r.AwaitOthers(ctx); err != nil {
-				return err
-			}
-			if err := r.RunAndFlushAcks(ctx, f); err != nil {
-				return err
-			}
-			*shared = r.Contended && (r.Done == nil || !r.Done())
-			back, err := r.RequeueAndWait(ctx)
-			settled = back && r.ReadOnly
-			return err
-		})
+		if err = r.AwaitOthers(ctx); err == nil {
+			err = r.RunAndFlushAcks(ctx, f)
+		}
+		if err == nil {
+			result.Shared = r.Contended && (r.Done == nil || !r.Done())
+			back, err = r.RequeueAndWait(ctx)
+		}
+		if result.Kept > 0 || err != nil {
+			limit.warn(result)
+		}
+		return o.explainReadError(ctx, queue, err)
 	})
 }

@@ -83,8 +83,8 @@ func (o *Operator) withReplayer(ctx context.Context, to *Operator, f func(*repla
 
 // replayQueue replays a queue's messages, except those for which prepare returns nil or an error.
 func (p *replayer) replayQueue(ctx context.Context, queue string, prepare func(amqp.Delivery) (*replayMessage, error)) error {
-	return p.from.readQueue(ctx, queue, &p.result.Shared, func(r *reader.Reader) error {
-		reading, cancel := withGracePeriod(ctx)
+	return p.from.readQueue(ctx, queue, &p.result, func(r *reader.Reader) error {
+		reading, cancel := withGracePeriod(ctx, replayGracePeriod)
 		defer cancel()
 		return r.Batches(reading, func(batch []amqp.Delivery) error {
 			var outgoing []*replayMessage
@@ -114,12 +114,14 @@ func (p *replayer) replayQueue(ctx context.Context, queue string, prepare func(a
 	})
 }
 
-// withGracePeriod returns a context that ends two seconds after ctx. An interrupted replay or move
+const replayGracePeriod = 2 * time.Second
+
+// withGracePeriod returns a context that ends some time after ctx. An interrupted replay or move
 // would create duplicates if it abandoned the confirms and acknowledgements that are on their way.
-func withGracePeriod(ctx context.Context) (context.Context, context.CancelFunc) {
+func withGracePeriod(ctx context.Context, period time.Duration) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {
-		_ = await.Sleep(longer, 2*time.Second)
+		_ = await.Sleep(longer, period)
 		cancel(context.Cause(ctx))
 	})
 	return longer, func() { stop(); cancel(nil) }
@@ -200,7 +202,7 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 			}
 		}
 	}
-	ctx, cancel := withGracePeriod(ctx)
+	ctx, cancel := withGracePeriod(ctx, replayGracePeriod)
 	defer cancel()
 	sent := time.Now() // taken first, so that the journal shows the replay before the handler's result
 	errs := broker.Internals.Republish(ctx, p.publisher, messages)
@@ -220,7 +222,7 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 		return settleAll(r, messages, errs, &p.result, p.failFast)
 	}
 	for i, m := range messages {
-		if err := settle(r, *m.Delivery, p.explainUnroutable(errs[i], m), &p.result); err != nil {
+		if err := settle(r, &m, p.explainUnroutable(errs[i], m), &p.result); err != nil {
 			return err
 		}
 	}
@@ -277,16 +279,16 @@ func (o *Operator) openPublisher(ctx context.Context) (*ladder.Publisher, error)
 	return p, nil
 }
 
-// settle acknowledges raw if it was republished. If failure is not nil, raw stays in its queue.
-func settle(r *reader.Reader, raw amqp.Delivery, failure error, result *Result) error {
+// settle acknowledges a message that was republished. If failure is not nil, it stays in its queue.
+func settle(r *reader.Reader, m *wire.Republished, failure error, result *Result) error {
 	if failure != nil {
-		r.Keep(raw)
+		r.Keep(*m.Delivery)
 		result.addError(failure)
 		return nil
 	}
-	result.Done++
-	r.MarkRepublished(raw)
-	return raw.Ack(false)
+	result.addDone(m)
+	r.MarkRepublished(*m.Delivery)
+	return m.Delivery.Ack(false)
 }
 
 // settleAll calls settle for each message and its publish error. If failFast is set, an error that
@@ -297,17 +299,22 @@ func settleAll(r *reader.Reader, sent []wire.Republished, errs []error, result *
 			failure = err
 			continue
 		}
-		if exchange, ok := entry.ParseExchangeAddress(sent[i].Destination); ok && errors.Is(err, ladder.ErrInvalidDestination) {
-			err = fmt.Errorf("%w; the message is for exchange %s: keep its present ladder until it is delivered", err, exchange)
-		}
-		if err != nil {
-			err = fmt.Errorf("%s: %w", wire.DescribeMessage(sent[i].Delivery.MessageId), err)
-		}
-		if err := settle(r, *sent[i].Delivery, err, result); err != nil {
+		if err := settle(r, &sent[i], describeUnsent(&sent[i], err), result); err != nil {
 			return err
 		}
 	}
 	return failure
+}
+
+// describeUnsent adds the message's name to the error of its publish, which can be nil.
+func describeUnsent(m *wire.Republished, err error) error {
+	if err == nil {
+		return nil
+	}
+	if exchange, ok := entry.ParseExchangeAddress(m.Destination); ok && errors.Is(err, ladder.ErrInvalidDestination) {
+		err = fmt.Errorf("%w; the message is for exchange %s: keep its present ladder until it is delivered", err, exchange)
+	}
+	return fmt.Errorf("%s: %w", wire.DescribeMessage(m.Delivery.MessageId), err)
 }
 
 func isMessageError(err error) bool {

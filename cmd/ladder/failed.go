@@ -114,6 +114,9 @@ func (c *failedReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 		tooOld = tooOld || selected && d.Failure != nil && strings.HasPrefix(d.Failure.Reason, ladder.ErrTooOld.Error())
 		return selected
 	})
+	if errors.Is(err, ops.ErrDeliveryLimit) && !c.isSet() {
+		result, err = o.ReplayFailed(ctx, c.Queue, nil)
+	}
 	if tooOld {
 		fmt.Fprintln(stdio.err, "This includes messages that were too old, whose age a replay starts again. --except 'message is too old' leaves them out.")
 	}
@@ -187,7 +190,7 @@ func (c *failedDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio s
 	defer o.Close()
 	what := "Delete all failed messages of " + c.Queue + filter.String()
 	o = o.With(flags.intent(filter.describeForJournal("all messages"), c.Note))
-	return confirmAndDrop(ctx, flags, stdio, c.dropFlags, what, "failed", filter, filter.matchesFailed, o,
+	return confirmAndDrop(ctx, flags, stdio, c.dropFlags, what, "failed", filter, !c.isSet(), filter.matchesFailed, o,
 		func(ctx context.Context, o *ops.Operator, reason string, choose func(*ladder.Delivery) bool) (ops.Result, error) {
 			result, err := o.DropFailed(ctx, c.Queue, reason, choose)
 			return result, flags.explainMissingQueue(ctx, o, err, c.Queue)

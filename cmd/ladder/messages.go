@@ -78,9 +78,9 @@ type dropFlags struct {
 }
 
 // confirmAndDrop asks for confirmation and deletes the matching messages. It deletes at most as
-// many as the prompt showed, even if more have arrived since.
+// many as the prompt showed, even if more have arrived since. takesAll means that no filter is set.
 func confirmAndDrop[T any](
-	ctx context.Context, flags *ladderFlags, stdio streams, c dropFlags, what, kind string, selection filter, matches func(T) bool,
+	ctx context.Context, flags *ladderFlags, stdio streams, c dropFlags, what, kind string, selection filter, takesAll bool, matches func(T) bool,
 	o *ops.Operator, drop func(ctx context.Context, o *ops.Operator, note string, choose func(T) bool) (ops.Result, error),
 ) error {
 	limit := math.MaxInt // stays unlimited if --yes skips the prompt
@@ -107,6 +107,9 @@ func confirmAndDrop[T any](
 		limit--
 		return true
 	})
+	if takesAll && c.Yes && errors.Is(err, ops.ErrDeliveryLimit) {
+		result, err = drop(ctx, o, c.Note, nil)
+	}
 	return reportSelected(stdio, flags, "dropped", selection, result, err)
 }
 
@@ -130,6 +133,10 @@ func reportResult(stdio streams, flags *ladderFlags, verb string, result ops.Res
 	if err != nil && result.Done+result.Kept+result.Holding == 0 {
 		return err
 	}
+	if result.DroppedUserIDs > 0 {
+		printNotice(stdio.err, fmt.Sprintf("warning: %s lost the UserId of another user. To keep it next time, give this command's user the tag impersonator.",
+			pluralize(result.DroppedUserIDs, "message")))
+	}
 	failures := []string{}
 	for _, failure := range result.Errors {
 		failures = append(failures, failure.Error())
@@ -140,6 +147,7 @@ func reportResult(stdio streams, flags *ladderFlags, verb string, result ops.Res
 	if flags.wantsJSON() {
 		err = cmp.Or(err, writeJSON(stdio.out, map[string]any{
 			strings.ReplaceAll(verb, " ", "_"): result.Done, "kept": result.Kept, "failed": failures, "unseen": result.Unseen, "holding": result.Holding,
+			"dropped_user_ids": result.DroppedUserIDs,
 		}))
 	} else {
 		fmt.Fprintf(stdio.out, "%s %d, kept %d\n", verb, result.Done, result.Kept)

@@ -56,6 +56,8 @@ func (c *destinationFlags) reportUnknownDestination(out io.Writer, err error) er
 	return err
 }
 
+func (c parkedSelection) takesAll() bool { return !c.isSet() && !c.hasDestination() }
+
 func (c parkedSelection) String() string { return "all messages" + c.describeDestination() }
 
 func (c *destinationFlags) describeDestination() (text string) {
@@ -122,7 +124,7 @@ func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdi
 	}
 	o, verb := c.apply(o.With(flags.intent(filter.describeForJournal(c.String(), c.appendRate(details...)...), c.Note)), stdio)
 	show, end := startProgress(stdio.err, verb)
-	result, err := o.ReplayParked(ctx, func(p ops.Parked) string {
+	choose := func(p ops.Parked) string {
 		switch {
 		case !c.matches(filter, p):
 			return ""
@@ -130,7 +132,11 @@ func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdi
 			return c.To
 		}
 		return p.Destination
-	}, func(r ops.Result) { show(r.Done) })
+	}
+	if c.takesAll() && c.To == "" {
+		choose = nil // see ops.ErrDeliveryLimit
+	}
+	result, err := o.ReplayParked(ctx, choose, func(r ops.Result) { show(r.Done) })
 	end()
 	return c.reportUnknownDestination(stdio.err, reportSelected(stdio, flags, verb, filter, result, err))
 }
@@ -164,7 +170,7 @@ func (c *parkingDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 	defer o.Close()
 	what := fmt.Sprintf("Delete %s of %s%s", c.parkedSelection, l.ParkingQueue(), filter.String())
 	o = o.With(flags.intent(filter.describeForJournal(c.String()), c.Note))
-	err = confirmAndDrop(ctx, flags, stdio, c.dropFlags, what, "parked", filter, func(p ops.Parked) bool { return c.matches(filter, p) }, o,
+	err = confirmAndDrop(ctx, flags, stdio, c.dropFlags, what, "parked", filter, c.takesAll(), func(p ops.Parked) bool { return c.matches(filter, p) }, o,
 		func(ctx context.Context, o *ops.Operator, reason string, choose func(ops.Parked) bool) (ops.Result, error) {
 			return o.DropParked(ctx, reason, choose)
 		})

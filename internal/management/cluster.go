@@ -70,8 +70,11 @@ func (c *Client) ClockDifference(ctx context.Context) (time.Duration, error) {
 		}
 		least = min(least, time.Since(date))
 	}
-	return least - time.Second/2, nil
+	return least - ClockAccuracy, nil
 }
+
+// ClockAccuracy is the most by which ClockDifference can be too low.
+const ClockAccuracy = time.Second / 2
 
 // Connections returns the names of a user's connections to a virtual host, on all nodes. A name has
 // the form "client:port -> broker:port". The list is up to date, even if statistics are off.

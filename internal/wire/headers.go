@@ -18,6 +18,10 @@ const HeaderDeliveryTime = "x-opt-delivery-time"
 // handler has copied the headers of a received message.
 const HeaderHandledIn = "ladder-handled-in"
 
+// HeaderPass marks the copies that an operator publishes in one pass through the levels, so that
+// the pass recognizes them when it reads them again. Handlers do not see it.
+const HeaderPass = "ladder-pass"
+
 // IsReserved reports whether a header name is reserved for this library.
 func IsReserved(key string) bool { return strings.HasPrefix(key, "ladder-") || key == HeaderOrigin }
 

@@ -19,6 +19,10 @@ type Republished struct {
 	// to that exchange, with Delivery.RoutingKey as its routing key.
 	Destination string
 	NotBefore   time.Time // when the message is due; the zero time means now
+	// Margin makes the message wait longer than NotBefore says, without changing its header.
+	Margin time.Duration
+	// LostUserID is a result. It means that the broker accepted the message only without its UserId.
+	LostUserID bool
 
 	// The following fields apply only if Target is ToQueue.
 

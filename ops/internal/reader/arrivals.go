@@ -26,7 +26,7 @@ import (
 // arrival for an old message, it reads beyond the initial length.
 
 type arrivalFilter struct {
-	OnlyDueMessages bool // messages enter the queue only once they are due; false for a delay level
+	OnlyDueMessages bool // messages enter the queue only once they are due
 
 	began         time.Time
 	republished   map[uint64]bool // by fingerprint

@@ -1,0 +1,120 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/version"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
+)
+
+// This file decides whether a queue's messages can be read and put back without harm.
+
+// ErrDelayedRetry means that a queue was not read, because it uses RabbitMQ 4.3's delayed retry,
+// which hides each requeued message for a while. All operations that list, replay, drop or move
+// messages check for that feature, but only if they can reach the management API.
+var ErrDelayedRetry = errors.New("ladder: the queue hides messages that are read and put back")
+
+// ErrDeliveryLimit means that a quorum queue has a delivery limit. Before RabbitMQ 4.3, each look at
+// a message counts towards that limit. Past the limit, a failed, parked or stopped message is
+// deleted, and a waiting message leaves its level early. Only the management API shows the limit.
+//
+// Lists, dry runs, and replays or drops with a choose function refuse such a queue. Operations that
+// take all messages run, and add this error to Result.Errors if they have to put any back.
+var ErrDeliveryLimit = errors.New("ladder: the queue loses messages that are read and put back too often")
+
+// A deliveryLimit is a limit that requeued messages count towards.
+type deliveryLimit struct {
+	queue, remedy string
+	value         int64
+}
+
+func (l *deliveryLimit) err() error {
+	return fmt.Errorf("%w: %s has a delivery limit of %d: %s", ErrDeliveryLimit, l.queue, l.value, l.remedy)
+}
+
+// warn puts the limit, which can be nil, first among the errors of a result.
+func (l *deliveryLimit) warn(result *Result) {
+	if l != nil {
+		others := result.Errors[:min(len(result.Errors), maxResultErrors-1)]
+		result.Errors = append([]error{fmt.Errorf("%w before you try again", l.err())}, others...)
+	}
+}
+
+// checkReadable returns an error if a queue must not be read at all, and its delivery limit if any.
+func (o *Operator) checkReadable(ctx context.Context, conn *session.Session, queue string) (*deliveryLimit, error) {
+	if o.client.Management == nil {
+		return nil, nil
+	}
+	s := &snapshot.Snapshot{Broker: snapshot.Broker{Version: conn.Version()}}
+	q, err := o.client.Management.Queue(ctx, o.client.VHost, queue)
+	switch {
+	case errors.Is(err, management.ErrNotFound) || err == nil && q.Type != string(ladder.Quorum):
+		return nil, ctx.Err()
+	case err != nil && broker.CanContinueWithoutAPI(ctx, err):
+		o.client.Logger.WarnContext(ctx, "ladder: could not check whether a policy hides or deletes messages that are put back, reading the queue anyway", "queue", queue, "error", err)
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	_ = snapshot.ReadPolicies(ctx, &o.client, s) // on failure, q's effective policy definition is used
+	if version.Before(s.Broker.Version, 4, 3, 0) {
+		return deliveryLimitOf(s, q), ctx.Err()
+	}
+	if !s.DelaysRequeues(q) {
+		return nil, ctx.Err()
+	}
+	advice := `override its argument with a policy that sets this key to "disabled"`
+	for _, p := range s.PolicyValues(q, snapshot.DelayedRetryType) {
+		advice = excludeFrom(p)
+	}
+	return nil, fmt.Errorf("%w: %s has %s: %s, and try again", ErrDelayedRetry, queue, snapshot.DelayedRetryType, advice)
+}
+
+func excludeFrom(p snapshot.PolicyValue) string {
+	return "change " + p.Source + " so that it does not apply to the queue"
+}
+
+func deliveryLimitOf(s *snapshot.Snapshot, q management.Queue) *deliveryLimit {
+	const key, defaultSince4 = "delivery-limit", 20
+	setting := s.Setting(q, key)
+	if setting == nil && version.AtLeast(s.Broker.Version, 4, 0, 0) {
+		return &deliveryLimit{q.Name, "give the queue a policy with a delivery-limit of 2147483647", defaultSince4}
+	}
+	if !snapshot.IsEffectiveDeliveryLimit(setting) {
+		return nil
+	}
+	limit := &deliveryLimit{queue: q.Name, remedy: "replace the queue by one with an x-delivery-limit of 2147483647"}
+	limit.value, _ = snapshot.Integer(setting)
+	for _, p := range s.PolicyValues(q, key) {
+		if snapshot.IsEffectiveDeliveryLimit(p.Value) {
+			limit.remedy = excludeFrom(p)
+		}
+	}
+	return limit
+}
+
+// takingAll returns a copy of o that may read a queue with a delivery limit, if the caller has
+// chosen all messages and none of o's settings leaves some behind.
+func (o *Operator) takingAll(choosesAll bool) *Operator {
+	other := *o
+	other.takesAll = choosesAll && !o.dryRun && o.maxMessages == 0 && o.shouldStop == nil
+	return &other
+}
+
+// delayQueuePattern matches the queues with delayed messages, of any ladder in any format.
+var delayQueuePattern = regexp.MustCompile(`(` + broker.SizePattern + `(level-\d\d|level-entry[.-].+|hold-\d|stopped)|^nsb\.(v2\.)?delay-level-\d\d|(^|_)celery_delayed_\d\d?)$`)
+
+// refuseDelayQueue keeps a level from being read like a failed queue, which would reorder it.
+func refuseDelayQueue(name string) error {
+	if !delayQueuePattern.MatchString(name) {
+		return nil
+	}
+	return fmt.Errorf("%w: queue %q is part of a ladder, and has no failed messages: name a consumer's queue", ladder.ErrInvalidConfig, name)
+}
