@@ -63,7 +63,7 @@ func (d *diagnosis) checkOrphanedHolding() {
 		add(d.ladder)
 	}
 	for _, sibling := range d.snapshot.Ladders.Siblings {
-		if sibling.Orphan {
+		if sibling.Orphan && d.snapshot.HeldMessages(sibling.Ladder) > 0 {
 			add(sibling.Ladder)
 		}
 	}

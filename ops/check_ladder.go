@@ -7,6 +7,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
@@ -36,6 +37,9 @@ func (d *diagnosis) addLadderMissing() {
 	}
 	if d.snapshot.Journal.Exists() {
 		problem += " Its journal is still there."
+	}
+	if _, ok := d.snapshot.Queue[d.ladder.StoppedQueue()]; ok {
+		problem += " Its queue of stopped messages is still there."
 	}
 	if len(d.snapshot.Ladders.Others) > 0 {
 		problem += " This virtual host has other ladders: " + broker.Abbreviate(d.snapshot.Ladders.Others) + "."
@@ -87,6 +91,9 @@ func (d *diagnosis) checkQueues() {
 		arguments = append(arguments, broker.Compare("exclusive", false, got.Exclusive)...)
 		d.addDifferences(QueueDifferent, object, arguments)
 		d.checkRunning(object, got, "")
+	}
+	if q, ok := d.snapshot.Queue[d.ladder.StoppedQueue()]; ok {
+		d.checkRunning("queue "+q.Name, q, "")
 	}
 }
 
@@ -212,7 +219,7 @@ func (d *diagnosis) checkParkedMessages() {
 func (d *diagnosis) checkSiblings() {
 	for _, sibling := range d.snapshot.Ladders.Siblings {
 		if sibling.Orphan {
-			continue // checkOrphanedHolding reports this ladder
+			continue // checkOrphanedHolding or stoppedNotes reports this ladder
 		}
 		problem := "It has the same name as this ladder, but another unit or number of levels. Messages in it are not in this ladder."
 		if ready := sibling.Parked; ready != nil && *ready > 0 {
@@ -224,6 +231,26 @@ func (d *diagnosis) checkSiblings() {
 		}
 		d.add(Warning, OtherGeometry, "ladder "+sibling.Ladder.String(), problem, "If programs still use it, give all of them the same unit and levels. "+remedy)
 	}
+}
+
+// stoppedNotes returns lines for Report.Notes about the stopped messages of l and its siblings.
+// These are not findings, because an operator has stopped the messages on purpose.
+func stoppedNotes(l *ladder.Ladder, r *Report) (notes []string) {
+	add := func(l *ladder.Ladder, n *int64, isDeclared bool) {
+		if n == nil || *n == 0 {
+			return
+		}
+		advice := "`ladder stopped list` shows them, and `ladder stopped replay` lets them continue."
+		if !isDeclared {
+			advice += " The ladder is missing, so run `ladder declare` and bind its queues before a replay."
+		}
+		notes = append(notes, fmt.Sprintf("%s has %s. %s", l, humanize.Count(int(*n), "stopped message"), commandline.Complete(advice, l)))
+	}
+	add(l, r.Stopped, r.Parking.Exists)
+	for _, sibling := range r.Siblings {
+		add(sibling.Ladder, sibling.Stopped, sibling.Parking.Exists)
+	}
+	return notes
 }
 
 // legacyNotes returns a line for Report.Notes if an early version of ladder declared any queue.

@@ -1,8 +1,10 @@
 package ops
 
 import (
+	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
@@ -24,6 +26,7 @@ func (d *diagnosis) checkPolicies() {
 		found.addQueue(s, s.Queue[d.ladder.Level(k)], roleLevel)
 	}
 	found.addQueue(s, s.Queue[d.ladder.ParkingQueue()], roleParking)
+	found.addQueue(s, s.Queue[d.ladder.StoppedQueue()], roleStopped)
 	for _, name := range d.ladder.HoldingQueues() {
 		found.addQueue(s, s.Queue[name], roleHolding)
 		found.addExchange(s, name, holdingAlternateExchangeRule)
@@ -48,17 +51,59 @@ func (d *diagnosis) checkPolicies() {
 		}
 	}
 	for v, names := range found {
-		if v.key == "message-ttl" {
-			v.value += " ms"
-		}
-		d.add(v.severity, v.code, v.policyTitle, fmt.Sprintf("It applies to %s. Its %s is %s. %s", broker.Abbreviate(names), v.key, v.value, v.effect), v.remedy())
+		d.add(v.severity, v.code, v.policyTitle, v.describe(names), v.remedy())
 	}
+}
+
+// requireSafeStoppedQueue returns an error if a policy would delete stopped messages. The queue
+// need not exist yet. Without the management API, nothing is checked.
+func (o *Operator) requireSafeStoppedQueue(ctx context.Context) error {
+	name := o.client.Ladder.StoppedQueue()
+	if o.client.Management == nil || name == "" {
+		return nil
+	}
+	s, err := snapshot.ReadSettings(ctx, &o.client, []string{name})
+	if err != nil {
+		return err
+	}
+	if len(s.Unchecked) > 0 && s.Queue[name].Messages == nil { // a queue's statistics show its policy
+		o.client.Logger.WarnContext(ctx, "ladder: could not check whether a policy deletes stopped messages", "queue", name, "unchecked", s.Unchecked)
+	}
+	return checkStoppedPolicies(o.client.Ladder, s)
+}
+
+// checkStoppedPolicies relies on the rules for roleStopped, whose errors all mean a loss.
+func checkStoppedPolicies(l *ladder.Ladder, s *snapshot.Snapshot) error {
+	q, exists := s.Queue[l.StoppedQueue()]
+	if !exists {
+		q = management.Queue{Name: l.StoppedQueue(), Type: string(l.Config().QueueType), Arguments: broker.Internals.StoppedObjects(l).Queues[0].Arguments}
+	}
+	found := objectsByViolation{}
+	found.addQueue(s, q, roleStopped)
+	var problems []string
+	for v, names := range found {
+		if v.severity == Error {
+			problems = append(problems, v.policyTitle+" would delete stopped messages. "+v.describe(names))
+		}
+	}
+	if len(problems) == 0 {
+		return nil
+	}
+	slices.Sort(problems)
+	return fmt.Errorf("%w: %s %s", ladder.ErrInvalidConfig, strings.Join(problems, " Also, "), changePolicyRemedy)
 }
 
 // A violation is a policy setting that a policyRule considers harmful.
 type violation struct {
 	*policyRule
 	policyTitle, key, value string
+}
+
+func (v violation) describe(objects []string) string {
+	if v.key == "message-ttl" {
+		v.value += " ms"
+	}
+	return fmt.Sprintf("It applies to %s. Its %s is %s. %s", broker.Abbreviate(objects), v.key, v.value, v.effect)
 }
 
 // objectsByViolation lists the names of the queues or exchanges that each violation affects.
@@ -91,6 +136,7 @@ type queueRole int
 const (
 	roleLevel queueRole = 1 << iota
 	roleParking
+	roleStopped
 	roleHolding
 	roleEntry
 	roleSink
@@ -112,12 +158,14 @@ var rulesByPolicyKey = map[string][]policyRule{
 	"message-ttl": {
 		{roleLevel, shortensTTL, Error, PolicyTTL, "Messages leave these levels early."},
 		{roleParking, nil, Error, PolicyTTL, "Parked messages are deleted after that time."},
+		{roleStopped, nil, Error, PolicyTTL, "Stopped messages are deleted after that time."},
 		{roleHolding, nil, Warning, PolicyTTL, "Messages are early if their publisher's clock is behind."},
 		{roleFailed, hasDeadLetterExchange, Warning, PolicyTTL, "Failed messages are dead-lettered after that time, and lost unless another queue takes them."},
 		{roleFailed, nil, Error, PolicyTTL, "Failed messages are deleted after that time."},
 	},
 	"expires": {
 		{roleLevel | roleParking, nil, Error, PolicyExpires, "It deletes queues without a consumer, with all their messages. Levels never have a consumer."},
+		{roleStopped, nil, Error, PolicyExpires, "It deletes the queue with all stopped messages, because the queue has no consumer."},
 		{roleHolding, nil, Error, PolicyExpires, "It deletes holding queues with all their messages, because they never have a consumer."},
 		{roleEntry, nil, Error, PolicyExpires, "It deletes entry queues with their messages and bindings, because they never have a consumer."},
 		{roleSink, nil, Error, PolicyExpires, "It deletes these queues, because they never have a consumer. Messages that match no binding of their exchange then block its other delayed messages."},
@@ -140,12 +188,13 @@ var rulesByPolicyKey = map[string][]policyRule{
 	"dead-letter-strategy": ignoredKeyRules,
 	"delivery-limit": {
 		{roleLevel | roleParking, isDeliveryLimit, Warning, PolicyDeliveryLimit, "A message that is read and put back more often than that leaves its level early, or is dropped if it is in the parking queue."},
+		{roleStopped, isDeliveryLimit, Warning, PolicyDeliveryLimit, "A stopped message that is listed more often than that is dropped."},
 		{roleHolding, isDeliveryLimit, Warning, PolicyDeliveryLimit, "A ready message that is read and put back more often than that can leave its holding queue early."},
 		{roleFailed, isDeliveryLimit, Warning, PolicyDeliveryLimit, "A failed message that is listed more often than that is dropped."},
 	},
 	snapshot.DelayedRetryType: {
 		{roleLevel | roleHolding, hasDelayedRetry, Warning, PolicyDelayedRetry, "A message that is read and put back is hidden for a while, and can be late. For that reason, ladder refuses to move or realign messages."},
-		{roleParking, hasDelayedRetry, Warning, PolicyDelayedRetry, hiddenMessagesText},
+		{roleParking | roleStopped, hasDelayedRetry, Warning, PolicyDelayedRetry, hiddenMessagesText},
 		{roleFailed, hasDelayedRetry, Warning, PolicyDelayedRetry, hiddenMessagesText},
 	},
 }
@@ -158,7 +207,7 @@ func lengthLimitRules(limit lengthLimit) []policyRule {
 		near = "At least 80 % of that limit is in use. "
 	)
 	return []policyRule{
-		{roleLevel | roleParking | roleEntry | roleHolding, limit.hasHeadroom, Warning, PolicyMaxLength, far + fullQueueText},
+		{roleLevel | roleParking | roleStopped | roleEntry | roleHolding, limit.hasHeadroom, Warning, PolicyMaxLength, far + fullQueueText},
 		{roleLevel | roleParking | roleEntry, limit.isNearlyReached, Error, PolicyMaxLength, near + fullQueueText},
 		{roleHolding, limit.isNearlyReached, Warning, PolicyMaxLength, near + "A full holding queue rejects messages, which then wait in the levels."},
 		{roleFailed, limit.isNearlyReached, Warning, PolicyMaxLength, near + "A full failed queue refuses messages, which then wait in the ladder."},
@@ -166,6 +215,8 @@ func lengthLimitRules(limit lengthLimit) []policyRule {
 		{roleHolding, nil, Warning, PolicyMaxLength, "A full holding queue rejects messages, which then wait in the levels."},
 		{roleEntry, nil, Error, PolicyMaxLength, "A full entry queue rejects messages, and a level then stands still for all destinations."},
 		{roleSink, limit.rejectsBursts, Error, PolicyMaxLength, "A burst can fill these queues, and the delayed messages for their exchange then wait for minutes."},
+		{roleStopped, dropsOldest, Error, PolicyMaxLength, "The full queue drops the oldest stopped messages, because its overflow is not reject-publish."},
+		{roleStopped, nil, Warning, PolicyMaxLength, "No more messages can be stopped while the queue is full."},
 		{roleFailed, dropsOldest, Error, PolicyMaxLength, "A full failed queue drops its oldest messages, unless its overflow is reject-publish."},
 		{roleFailed, lacksOverflowPolicy, Warning, PolicyMaxLength, "A full failed queue refuses messages, which then wait in the ladder. If that is intended, add overflow reject-publish."},
 	}
@@ -254,7 +305,7 @@ func hasDelayedRetry(s *snapshot.Snapshot, q management.Queue, _ any) bool {
 const changePolicyRemedy = "Change the policy's pattern or priority so that it does not apply to the ladder, or remove this key from it."
 
 func (r *policyRule) remedy() string {
-	if r.roles == roleLevel|roleParking|roleEntry|roleHolding {
+	if r.roles == roleLevel|roleParking|roleStopped|roleEntry|roleHolding {
 		return "You can keep the policy if these queues stay far below the limit. Otherwise raise the limit, or change the policy so that it does not apply to the ladder."
 	}
 	if r.roles == roleFailed || r.roles == roleMissingFailed {

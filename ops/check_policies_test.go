@@ -92,3 +92,40 @@ func BenchmarkPolicies(b *testing.B) {
 	b.ReportMetric(float64(small.Milliseconds())/float64(b.N), "ms/1000-queues")
 	b.ReportMetric(float64(large)/float64(small), "ratio")
 }
+
+func TestPoliciesOfTheStoppedQueue(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		kind       ladder.QueueType
+		key        string
+		definition management.Definition
+		want       Severity
+	}{
+		{ladder.Quorum, "message-ttl", management.Definition{"message-ttl": 1e9}, Error},
+		{ladder.Classic, "expires", management.Definition{"expires": 1e9}, Error},
+		{ladder.Quorum, "max-length", management.Definition{"max-length": 1e9, "overflow": "drop-head"}, Error},
+		{ladder.Quorum, "max-length-bytes", management.Definition{"max-length-bytes": 9.0, "overflow": "reject-publish-dlx"}, Error},
+		{ladder.Classic, "max-length", management.Definition{"max-length": 9.0, "overflow": "drop-head"}, Warning},
+		{ladder.Quorum, "max-length", management.Definition{"max-length": 9.0}, Warning},
+		{ladder.Quorum, "max-length", management.Definition{"max-length": 1e9}, Warning},
+		{ladder.Quorum, "delivery-limit", management.Definition{"delivery-limit": 3.0}, Warning},
+		{ladder.Quorum, "delayed-retry-type", management.Definition{"delayed-retry-type": "all", "delayed-retry-min": 9.0}, Warning},
+	} {
+		l, err := ladder.New(ladder.Config{QueueType: c.kind})
+		require.NoError(t, err)
+		d := &diagnosis{ladder: l, snapshot: snapshot.New()}
+		d.snapshot.Policies.Regular = policy.NewList("policy", []management.Policy{{Name: "p", Pattern: "stopped$", ApplyTo: "all", Definition: c.definition}}, "")
+		d.checkPolicies()
+		require.Empty(t, d.findings, "the queue does not exist yet")
+		if err := checkStoppedPolicies(l, d.snapshot); c.want == Error {
+			require.ErrorIs(t, err, ladder.ErrInvalidConfig, c)
+			require.Regexp(t, "policy p .*"+c.key+" .*Change the policy", err.Error())
+		} else {
+			require.NoError(t, err, c)
+		}
+		d.snapshot.Queue[l.StoppedQueue()] = management.Queue{Name: l.StoppedQueue(), Type: string(c.kind), Arguments: map[string]any{"x-overflow": "reject-publish"}}
+		d.checkPolicies()
+		require.Len(t, d.findings, 1, c)
+		require.Equal(t, c.want, d.findings[0].Severity, c)
+	}
+}

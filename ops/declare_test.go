@@ -37,6 +37,9 @@ func TestQueuesOfTheLadderAreNotForConsumers(t *testing.T) {
 		if l.EntryQueue("mailer") != "" {
 			own = append(own, l.EntryQueue("mailer"), l.EntryQueue("my orders"))
 		}
+		if l.StoppedQueue() != "" {
+			own = append(own, l.StoppedQueue())
+		}
 		for _, name := range own {
 			for _, c := range []ops.ConsumerObjects{{Queue: name}, {Queue: "mailer", FailedQueue: name}} {
 				for _, err := range []error{define(c), o.Declare(ended, c)} {

@@ -53,8 +53,9 @@ const (
 	// AlternateExchangeMissing means that unroutable messages are not parked, because the ladder is
 	// in another library's format and no policy sets an alternate exchange.
 	AlternateExchangeMissing Code = "alternate-exchange-missing"
-	// PolicyTTL is a policy that shortens the wait of a level or makes parked or failed messages
-	// expire. On a holding queue, a TTL makes messages early if their publisher's clock is behind.
+	// PolicyTTL is a policy that shortens the wait of a level or makes parked, stopped or failed
+	// messages expire. On a holding queue, a TTL makes messages early if their publisher's clock is
+	// behind.
 	PolicyTTL Code = "policy-ttl"
 	// PolicyExpires is a policy that sets expires on failed queues or on the ladder's queues. It is
 	// also reported for a failed queue that the policy may already have deleted.

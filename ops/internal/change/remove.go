@@ -120,6 +120,34 @@ func DeleteEntries(ctx context.Context, client *broker.Client, queues, exchanges
 	})
 }
 
+// ListStopped returns the queue of stopped messages and its exchange, each only if it exists.
+func ListStopped(ctx context.Context, client *broker.Client) (queues, exchanges []string, err error) {
+	name := client.Ladder.StoppedQueue()
+	if name == "" {
+		return nil, nil, nil
+	}
+	pattern := regexp.MustCompile("^" + regexp.QuoteMeta(name) + "$")
+	if queues, err = client.Management.Names(ctx, "queues", client.VHost, pattern); err == nil {
+		exchanges, err = client.Management.Names(ctx, "exchanges", client.VHost, pattern)
+	}
+	return queues, exchanges, err
+}
+
+// RemoveStopped deletes the exchange for stopped messages, so that no more can arrive. It then
+// deletes their queue, unless messages have arrived since the caller found the queue empty.
+func RemoveStopped(ctx context.Context, client *broker.Client) error {
+	queues, exchanges, err := ListStopped(ctx, client)
+	if err == nil {
+		err = DeleteEntries(ctx, client, nil, exchanges, nil)
+	}
+	if err == nil {
+		err = DeleteEntries(ctx, client, queues, nil, func(ctx context.Context, _ *session.Session) error {
+			return RequireNoReadyMessages(ctx, client, queues)
+		})
+	}
+	return declare.WrapPartlyRemoved(err)
+}
+
 // RemoveJournal deletes a removed ladder's journal stream and the stream's exchange, if they exist.
 // The exchange is deleted last. If RemoveJournal fails halfway, the next attempt can then still
 // find the stream without the management API.

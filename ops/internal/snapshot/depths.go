@@ -53,6 +53,9 @@ func ReadDepths(ctx context.Context, client *broker.Client, sess *session.Sessio
 	for i := range s.Ladders.Siblings {
 		countSibling(ctx, client, sess, s, &s.Ladders.Siblings[i])
 	}
+	if err := readStoppedDepths(ctx, client, sess, s); err != nil {
+		return err
+	}
 	err := readHoldingDepths(ctx, client, sess, s)
 	if len(s.Depths.Uncounted) > 0 {
 		slices.Sort(s.Depths.Uncounted)

@@ -23,18 +23,23 @@ type Ladders struct {
 	// Shared lists, for each queue bound to our ladder, the other ladders that it is also bound to.
 	Shared        map[string][]string
 	EntryMessages map[string]int64 // by ladder: messages buffered in front of the consumers' queues
-	// listed has the level, parking and holding queues of all ladders, if hasListing is true.
+	// listed has the level, parking, stopped and holding queues of all ladders, if hasListing is set.
 	listed     []management.Queue
 	hasListing bool
 }
 
 // listLadders lists the queues of all ladders, except for the ladders of NServiceBus and Celery.
 func listLadders(ctx context.Context, client *broker.Client, s *Snapshot) (err error) {
-	if s.Ladders.listed, err = listQueues(ctx, client, s, broker.SizePattern+`(parking|hold-[0-9]+|level-.+)$`); err != nil {
+	if s.Ladders.listed, err = listQueues(ctx, client, s, broker.SizePattern+`(parking|stopped|hold-[0-9]+|level-.+)$`); err != nil {
 		return err
 	}
 	s.Ladders.hasListing = true
 	s.extractEntries(client.Ladder)
+	for _, q := range s.Ladders.listed {
+		if q.Name == client.Ladder.StoppedQueue() {
+			s.Queue[q.Name] = q
+		}
+	}
 	s.Holding.Queues = slices.DeleteFunc(client.Ladder.HoldingQueues(), func(name string) bool { return !s.isListed(name) })
 	return nil
 }
@@ -74,13 +79,13 @@ func readOtherLadders(ctx context.Context, client *broker.Client, s *Snapshot) e
 // A Sibling is a ladder with the same name as ours, but another unit or number of levels.
 type Sibling struct {
 	Ladder          *ladder.Ladder
-	Orphan          bool   // its parking queue is gone, but its holding queues (RabbitMQ 4.4) still delay messages
+	Orphan          bool   // its parking queue is gone, but it still has held or stopped messages
 	UnsafeToRead    bool   // reading its parking queue can drop or delay messages
 	Parked, Waiting *int64 // nil if unknown
 }
 
-// findSiblings finds the siblings by their parking queues, or by holding queues that still have
-// messages. The policies must have been read before.
+// findSiblings finds the siblings by their parking queues, their queues of stopped messages, or
+// holding queues that still have messages. The policies must have been read before.
 func findSiblings(client *broker.Client, s *Snapshot) (siblings []Sibling) {
 	for _, q := range s.Ladders.listed {
 		l, ok := siblingOfQueue(client, q)
@@ -88,14 +93,14 @@ func findSiblings(client *broker.Client, s *Snapshot) (siblings []Sibling) {
 		case !ok || slices.ContainsFunc(siblings, func(found Sibling) bool { return found.Ladder.String() == l.String() }):
 		case q.Name == l.ParkingQueue():
 			siblings = append(siblings, Sibling{Ladder: l, Parked: q.Ready, UnsafeToRead: s.UnsafeToRead(q)})
-		case !s.isListed(l.ParkingQueue()) && s.HeldMessages(l) > 0:
+		case !s.isListed(l.ParkingQueue()) && (s.HeldMessages(l) > 0 || q.Name == l.StoppedQueue()):
 			siblings = append(siblings, Sibling{Ladder: l, Orphan: true, Parked: new(int64), Waiting: new(s.HeldMessages(l))})
 		}
 	}
 	return siblings
 }
 
-// siblingOfQueue returns the sibling ladder that a parking or holding queue belongs to.
+// siblingOfQueue returns the sibling ladder that a listed queue belongs to.
 func siblingOfQueue(client *broker.Client, q management.Queue) (*ladder.Ladder, bool) {
 	name := strings.TrimSuffix(q.Name, path.Ext(q.Name))
 	if !client.Format.ConfigurableSize || name == client.Ladder.String() {

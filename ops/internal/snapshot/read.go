@@ -17,7 +17,7 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-const uncheckedWithoutAPI = "bindings, policies, alarms, messages in dead-letter workers, and queues without a leader, which look empty: "
+const uncheckedWithoutAPI = "bindings, policies, alarms, stopped messages, messages in dead-letter workers, and queues without a leader, which look empty: "
 
 // Read takes a snapshot.
 func Read(ctx context.Context, client *broker.Client) (*Snapshot, error) {
