@@ -10,6 +10,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -23,8 +24,8 @@ type historyCommand struct {
 
 func (historyCommand) Help() string {
 	return `Lists failed and late attempts, the success after a retry, and what operators have done to a message, the oldest first.
-The journal has no note about a message that succeeds on time at its first attempt. If there are more notes than --most,
-the command lists the latest.
+The journal has no note about a message that still waits for its first attempt, or that succeeds on time at that attempt.
+If there are more notes than --most, the command lists the latest.
 
 ` + needsJournalHelp + `
 
@@ -73,6 +74,9 @@ func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 	}
 	if rows == 0 {
 		printProse(stdio.err, noHistoryHint)
+		if l, err := flags.ladder(); err == nil && l.StoppedQueue() != "" {
+			printProse(stdio.err, commandline.Complete("To see whether a message is still waiting, run `ladder delayed scan --search TEXT`.", l))
+		}
 	}
 	reportOmittedRows(stdio.err, earlier, "earlier note")
 	r.reportGaps(stdio.err, r.countOverdue())

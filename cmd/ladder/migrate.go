@@ -24,7 +24,7 @@ type migrateCommand struct {
 func (migrateCommand) Help() string {
 	return `Replaces an old ladder with the one that the general flags describe. The first call declares and tests
 the new ladder, and says what to deploy. After the deployment, call it with --switched: it moves the
-waiting and parked messages, and removes the old ladder. Failed messages stay in their queues.
+waiting, stopped and parked messages, and removes the old ladder. Failed messages stay in their queues.
 
 Messages in holding queues and entry queues cannot be moved, so the old ladder stays until it has delivered
 them. Run the command again after that.
@@ -366,7 +366,7 @@ func (c *migrateCommand) finish(
 			old, commandline.Complete("See `ladder inspect`.", old))
 		return err
 	case exitCode(err) == exitFindings:
-		fmt.Fprintf(stdio.err, "%s is not empty. Bind the missing destinations in %s, replay or drop the parked messages, "+
+		fmt.Fprintf(stdio.err, "%s is not empty. Bind the missing destinations in %s, replay or drop the parked messages and the stopped ones, "+
 			"make room in full queues, then run the same command again.\n", old, l)
 		return err
 	case err != nil || otherLadder.wantsJSON():

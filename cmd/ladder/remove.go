@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -83,7 +84,7 @@ func hasJournal(ctx context.Context, o *ops.Operator, report *ops.Report) bool {
 }
 
 // allQueuesDeleted reports whether all queues of the ladder are deleted, including the optional
-// kinds (holding queues and entry queues). It ignores the journal stream.
+// kinds (for held and stopped messages, and entry queues). It ignores the journal stream.
 func allQueuesDeleted(ctx context.Context, o *ops.Operator, report *ops.Report) (bool, error) {
 	if !hasFinding(report.Findings, ops.LadderMissing) {
 		return false, nil
@@ -93,6 +94,11 @@ func allQueuesDeleted(ctx context.Context, o *ops.Operator, report *ops.Report) 
 		// Ignore the error. If the management API cannot list the entry queues, this command could
 		// not remove them anyway.
 		left, _ = o.HasEntries(ctx)
+	}
+	if err == nil && !left {
+		if _, left, err = o.CountStopped(ctx); errors.Is(err, ladder.ErrAccessRefused) {
+			return optional.OrZero(report.Stopped) == 0, nil // few users need permission for this queue
+		}
 	}
 	return !left, err
 }
@@ -114,7 +120,7 @@ func fetchMessageSummary(ctx context.Context, o *ops.Operator) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return messageSummary(report), nil
+	return messageSummary(ctx, o, report), nil
 }
 
 // fetchRemovalSummary describes the messages and the journal that removing the ladder would delete.
@@ -124,13 +130,20 @@ func fetchRemovalSummary(ctx context.Context, o *ops.Operator) (string, error) {
 		return "", err
 	}
 	if hasJournal(ctx, o, report) {
-		return messageSummary(report) + "; the journal is deleted with all its notes", nil
+		return messageSummary(ctx, o, report) + "; the journal is deleted with all its notes", nil
 	}
-	return messageSummary(report), nil
+	return messageSummary(ctx, o, report), nil
 }
 
-func messageSummary(report *ops.Report) string {
+func messageSummary(ctx context.Context, o *ops.Operator, report *ops.Report) string {
 	text := fmt.Sprintf("%d messages wait, %s are parked", report.Waiting, formatCount(report.Parking.Ready))
+	stopped := optional.OrZero(report.Stopped)
+	if report.Stopped == nil {
+		stopped, _, _ = o.CountStopped(ctx) // after an error, "at least" is all that we can say
+	}
+	if stopped > 0 {
+		text += fmt.Sprintf(", %d are stopped", stopped)
+	}
 	if len(report.Unseen) > 0 {
 		text = "at least " + text
 	}

@@ -20,6 +20,9 @@ type statusJSON struct {
 	Reasons  []reasonJSON  `json:"reasons"`
 
 	Entry *exchangeStatus `json:"entry,omitempty"`
+
+	Stopped *int64   `json:"stopped"`
+	Notes   []string `json:"notes,omitempty"`
 }
 
 type queueJSON struct {
@@ -50,6 +53,7 @@ func newStatusJSON(s *status) statusJSON {
 	shown := statusJSON{
 		Ladder: s.Ladder, VHost: s.VHost, Taken: s.Taken, Delayed: s.totals.Delayed, Parked: s.totals.Parked, Queues: []queueJSON{},
 		Problems: append([]ops.Finding{}, s.problems...), Unseen: append([]string{}, s.allUnseen()...), Reasons: []reasonJSON{}, Entry: s.exchange(),
+		Stopped: s.Stopped, Notes: overview.StoppedNotes(s.ladder, s.Report),
 	}
 	for _, q := range s.totals.Queues {
 		row := queueJSON{ConsumerQueue: q.ConsumerQueue, State: q.State().Name, DrainedAt: q.DrainedAt(), Failed: q.Failed, Hold: q.Hold, HeldKeys: q.Keys, BusyKeys: q.Busy}

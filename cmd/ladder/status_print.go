@@ -96,6 +96,9 @@ func (s *status) printRows(out io.Writer, rows statusRows, isBrief bool) error {
 	if unseen != "" {
 		printWrapped(out, "", "  ", cell{text: "? ", style: warn}, cut("Not seen: "+unseen))
 	}
+	for _, note := range overview.StoppedNotes(s.ladder, s.Report) {
+		printWrapped(out, "", "  ", cell{text: "NOTE: " + note})
+	}
 	fmt.Fprintln(out)
 	if e := s.exchange(); e != nil {
 		printProse(out, fmt.Sprintf("Exchange %s: %s in its entry queue.", e.Exchange, humanize.Count(int(e.Messages), "due message")))

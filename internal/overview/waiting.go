@@ -5,6 +5,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
@@ -35,6 +37,11 @@ func NewWaiting(report *ops.Report) Waiting {
 		w.AllDueBy = report.Taken.Add(longest)
 	}
 	return w
+}
+
+// StoppedNotes describes the stopped messages of l and its siblings, which do not count as waiting.
+func StoppedNotes(l *ladder.Ladder, report *ops.Report) []string {
+	return inside.Of(new(ops.Operator)).StoppedNotes(l, report)
 }
 
 func stuckWarning(report *ops.Report) string {
