@@ -12,6 +12,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -26,6 +27,9 @@ type dashboard struct {
 	Rows      []queueRow
 	Charts    []chart
 	StatsErr  error
+
+	StoppedNotes []string
+	ScanCommand  string
 
 	stats        map[string]ops.Backlog
 	failedQueues []ops.FailedQueue
@@ -66,6 +70,15 @@ func (h *handler) startLoadingExtras(ctx context.Context, timeout time.Duration)
 	}
 }
 
+// delayedCommand returns a subcommand of "ladder delayed" with the ladder's flags. It returns ""
+// for other libraries' formats, which these commands refuse.
+func (h *handler) delayedCommand(name string) string {
+	if h.Operator.Ladder().StoppedQueue() == "" {
+		return ""
+	}
+	return commandline.Complete(commandline.For("delayed "+name), h.Operator.Ladder())
+}
+
 // newDashboard combines the broker's report, the queues' statistics, and the summaries of the
 // journal and the timers.
 func (h *handler) newDashboard(r *request, report *ops.Report, waitForExtras func() extras, only string) *dashboard {
@@ -75,6 +88,7 @@ func (h *handler) newDashboard(r *request, report *ops.Report, waitForExtras fun
 	b.stats, b.StatsErr = h.backlogStats(ctx, report, b.Period)
 	b.extras = waitForExtras()
 	b.Overview = overview.New(report, b.Journal, b.stats, only)
+	b.StoppedNotes, b.ScanCommand = overview.StoppedNotes(h.Operator.Ladder(), report), h.delayedCommand("scan")
 	b.Rows = newQueueRows(b.Queues)
 	if d := b.Journal; d != nil {
 		b.Charts = append(b.Charts, b.Period.failureChart(d.At, d.Failures(b.Period.start(d.At)), func(f ops.Failures) bool { return b.Includes(f.Queue) }))

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -13,6 +14,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/journal"
 	"github.com/rabbitladder/ladder/internal/test/shelltest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/ops"
 )
 
 // codeIn returns the words of each piece of an error that the page shows as code.
@@ -51,4 +53,11 @@ func TestALongReasonLeavesRoomForOtherFiltersInTheJournal(t *testing.T) {
 	t.Parallel()
 	filter := selection{Group: "g1", Except: "vip"}.describe(queue{}, strings.Repeat("a", journal.MaxText))
 	assert.Contains(t, journal.Truncate(filter), `not containing "vip"`)
+}
+
+func TestTimelineOfAStoppedMessage(t *testing.T) {
+	t.Parallel()
+	var page historyPage
+	page.Notes = []ops.Note{{Kind: "stopped", By: "ann"}, {Kind: ops.NoteReplayed, Queue: "mailer", Next: time.Now()}}
+	assert.Regexp(t, `(?s)stopped by ann\..*not delivered unless.*in mailer\. It went back into the ladder, to wait until <time`, string(render("timeline", page)))
 }

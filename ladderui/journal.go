@@ -141,6 +141,8 @@ type retryingPage struct {
 	Reasons   reasonTable
 	HoldBacks []ops.Hold
 
+	StopCommand string
+
 	// FirstKeys are always visible, and MoreKeys are collapsed. TotalKeys counts all matching keys.
 	FirstKeys, MoreKeys []ops.HeldKey
 	TotalKeys           int
@@ -173,6 +175,7 @@ func (h *handler) showRetrying(r *request) (any, error) {
 		return nil, err
 	}
 	page, inGroup := retryingPage{noteList: noteList{Search: s}, Journal: j, HoldBacks: j.Holds(ops.Query{Queue: s.Queue})}, overview.GroupMatcher(s.Group)
+	page.StopCommand = h.delayedCommand("stop")
 	if s.Group == "" && s.ID == "" {
 		keys, unrecorded := j.HeldKeys(s.query())
 		visible, listed := min(len(keys), maxVisibleKeys), min(len(keys), maxListedKeys)
@@ -207,6 +210,8 @@ type historyPage struct {
 	TotalActions int
 	// Waiting is the pending retry of the selected message, or nil.
 	Waiting *ops.Note
+
+	ScanCommand string
 }
 
 // maxShownActions limits the actions on the page. The CSV download is not limited.
@@ -228,6 +233,7 @@ func (h *handler) showHistory(r *request) (any, error) {
 	page.TotalActions, page.Actions = len(page.Actions), page.Actions[:min(len(page.Actions), maxShownActions)]
 	page.readNotes(s.history(j))
 	if s.ID != "" {
+		page.ScanCommand = h.delayedCommand("scan")
 		for n := range j.Retries(s.query()) {
 			page.Waiting = &n
 		}

@@ -274,3 +274,18 @@ func BenchmarkOverview(b *testing.B) {
 	db.exec(`VACUUM ANALYZE ladder.timers`)
 	measure("full", "100,000 failed", `<b class="warn">1,000,000</b>`, "1,000,000 timers", "90 more reasons")
 }
+
+func TestStoppedQueueAndWaitingMessagesOnThePage(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	fixture.FillStopped(t, s.withJournal(), s.url, 2)
+	for path, want := range map[string]string{
+		"":                    `(?s)2 stopped messages.*stopped replay</code>.*No problems found.*<code>ladder [^<]*noted[^<]* delayed scan</code>`,
+		"waiting?period=hour": `2 stopped messages`,
+		"findings":            `2 stopped messages`,
+		"history?id=order-17": `It may still be waiting.*delayed scan</code>`,
+	} {
+		_, text := s.ask(http.MethodGet, path, nil)
+		assert.Regexp(t, want, text, path)
+	}
+}

@@ -98,6 +98,9 @@ func groupsByQueue(queues []groupedQueue) map[string][]overview.Group {
 
 func errNoLadder(report *ops.Report) error {
 	err := fmt.Errorf("there is no ladder %s in virtual host %q: check its name, unit and levels", report.Ladder, report.VHost)
+	if n := report.Stopped; n != nil && *n > 0 {
+		err = fmt.Errorf("%w. It has left %s behind: see Findings", err, humanize.Count(int(*n), "stopped message"))
+	}
 	for _, sibling := range report.Siblings {
 		err = fmt.Errorf("%w. There is %s, with %s parked: see %s", err, sibling.Name, humanize.Optional(sibling.Parking.Ready),
 			commandline.Complete("`ladder ui`", sibling.Ladder))
