@@ -41,7 +41,7 @@ LONG += MigrateAJournal Install RemoveWhileMessagesMove MigrateWaitsForHoldingQu
 LONG += ShortLivedQueuesAndAKilledBroker MoveKilledAgainAndAgain InspectAFullQueue ParkingPolicyFreesWhatIsStuck
 LONG += InspectStuckDeadLetters AlertsKnowWhatRabbitMQExports AlertsFireAndStaySilent AlarmLeavesNoHeldMessageOnItsWay
 LONG += Control ControlOfACluster PagesKeepNoBodies StopForAnHour Outage LateMessage
-LONG += WhenWillTheBacklogBeGone PageShowsABlockedLevel
+LONG += WhenWillTheBacklogBeGone PageShowsABlockedLevel AlarmEndsAScan ScanWaitsForABurstBetweenLevels
 LONG_PATTERN := TestFault($(subst $() ,|,$(LONG)))\b
 
 # The packages with tests that make test runs on a broker.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/consume"
 	"github.com/rabbitladder/ladder/internal/journal"
+	"github.com/rabbitladder/ladder/internal/wire"
 )
 
 // deferMessages defers n messages of a key, as a consumer does if the key has no handler to spare.
@@ -100,7 +101,7 @@ func TestPauseMakesNoKeyBusy(t *testing.T) {
 		m := w.Receive(&amqp.Delivery{Acknowledger: new(Delivery).clone().Acknowledger, RoutingKey: "work"})
 		m.Key()
 		m.Defer(consume.Lifetimes{Sending: w.t.Context()}, time.Minute, false)
-		require.Contains(t, w.republished, headerDeferred)
+		require.Contains(t, w.republished, wire.HeaderDeferred)
 		time.Sleep(time.Minute)
 	})
 	assert.Empty(t, log)

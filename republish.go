@@ -56,7 +56,7 @@ func (w *worker) retry(ctx context.Context, r *receivedMessage, v decision, ende
 		headers[headerUntried] = true
 	}
 	if v.deferred {
-		headers[headerDeferred] = true
+		headers[wire.HeaderDeferred] = true
 	}
 	w.addOrigin(r, headers)
 	if v.failedProbe && (w.queueIsClassic.Load() || d.Priority > defaultQuorumPriority) {
@@ -174,7 +174,7 @@ func (w *worker) sendToLadder(ctx context.Context, d *Delivery, attempt int, hea
 	send := func(destination string, viaEntry bool) error {
 		out := w.publisher.builder.rebuild(ctx, &d.Delivery, destination, due, headers)
 		out.slack = max(out.slack, slack)
-		if headers[headerDeferred] != nil {
+		if headers[wire.HeaderDeferred] != nil {
 			out.slack = 0 // with Config.Slack, deferred messages would return in large bursts
 		}
 		out.Setup, out.NackIsFinal = retrySetup{ladderSetup{w.ladder, w.config.Passive}, w.config.Queue, viaEntry}, true

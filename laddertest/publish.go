@@ -157,7 +157,7 @@ func (b *Broker) accept(exchange, key string, msg amqp.Publishing, consumerQueue
 			record.Destination = destination
 		}
 	}
-	if msg.Headers["ladder-deferred"] == nil {
+	if msg.Headers[wire.HeaderDeferred] == nil {
 		b.published = append(b.published, record)
 	}
 	b.addWaiting(m)

@@ -31,6 +31,8 @@ const (
 	ActionUndoIsolate ActionKind = "undo isolate"
 	ActionRealign     ActionKind = "realign"
 	ActionMove        ActionKind = "move"
+	ActionScan        ActionKind = "scan"
+	ActionStop        ActionKind = "stop"
 )
 
 // An Action is something that an operator has done.
@@ -73,10 +75,10 @@ type Intent struct {
 // With returns an operator that records the intent with each of its actions. Empty fields of the
 // intent keep their values from an earlier call of With.
 //
-// If the broker has a journal, each operator records its replays, corrections, drops, pauses,
-// resumes, isolations, realignments and moves there, even without [ladder.Config].Journal. Dry runs
-// are not recorded, nor are actions that fail before they change anything. An unavailable journal
-// delays an action by at most ten seconds, and never makes the action fail.
+// If the broker has a journal, each operator records its actions there (see [ActionKind]), even
+// without [ladder.Config].Journal. Dry runs are not recorded, nor are actions that fail before they
+// change anything. An unavailable journal delays an action by at most ten seconds, and never makes
+// the action fail.
 func (o *Operator) With(intent Intent) *Operator {
 	other := *o
 	other.intent.By = cmp.Or(intent.By, o.intent.By)
@@ -106,7 +108,9 @@ const (
 	journalTimeout = 5 * time.Second
 )
 
-var noteKindByAction = map[ActionKind]journal.Kind{ActionReplay: journal.Replayed, ActionCorrect: journal.Corrected, ActionDrop: journal.Dropped}
+var noteKindByAction = map[ActionKind]journal.Kind{
+	ActionReplay: journal.Replayed, ActionCorrect: journal.Corrected, ActionDrop: journal.Dropped, ActionStop: journal.Stopped,
+}
 
 // An actionRecorder writes one action, and the messages that it affects, to the journal.
 type actionRecorder struct {
@@ -198,6 +202,14 @@ func (r *actionRecorder) writeAction() {
 	r.writer.Add(&r.action)
 }
 
+// recordBeginning leaves a trace of the action, in case the program is killed.
+func (r *actionRecorder) recordBeginning() {
+	if r.ensureWriter() {
+		r.action.Unfinished = true
+		r.writeAction()
+	}
+}
+
 // recordMessage records that the action has handled a message. Every five seconds it also records
 // the action as unfinished, which leaves a trace if the program is killed. r can be nil.
 func (r *actionRecorder) recordMessage(n journal.Note) {
@@ -209,13 +221,13 @@ func (r *actionRecorder) recordMessage(n journal.Note) {
 		r.action.Unfinished = true
 		r.writeAction()
 	}
-	if r.action.Count <= maxMessageNotes {
+	if r.action.Count <= maxMessageNotes || n.Again || n.Next != 0 { // the list of retries needs these
 		n.Kind, n.By, n.Comment = noteKindByAction[ActionKind(r.action.Action)], r.action.By, r.action.Comment
 		r.writer.Add(&n)
 	}
 }
 
-// newDropNote returns the journal note for a message deleted from a failed or parking queue.
+// newDropNote returns the journal note for a message that an operator has deleted.
 func (o *Operator) newDropNote(queue, destination string, raw *amqp.Delivery) journal.Note {
 	n := journal.Note{Time: time.Now().UnixMilli(), Queue: strings.TrimSuffix(queue, ladder.FailedQueue("")), Destination: destination, ID: raw.MessageId}
 	if key, ok := raw.Headers[ladder.HeaderFailureKey].(string); ok {

@@ -9,6 +9,7 @@
 //   - [Operator.PauseFor] stops the consumers of a queue for a time, or until [Operator.Resume].
 //   - A [JournalReader] lists waiting retries, the history of a message, and operators' actions.
 //
+// In an incident, [Operator.ScanDelayed] and [Operator.StopDelayed] find and stop waiting messages.
 // For deployments, see [Operator.Declare], [Definitions] and [Operator.Verify].
 //
 // Most checks need RabbitMQ's management API. Without it, operations use AMQP alone, and

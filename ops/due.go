@@ -16,44 +16,54 @@ import (
 
 // This file decides how long a message that was read from a level must still wait.
 
+// A waitingMessage is a message of a level, prepared for republishing.
+type waitingMessage struct {
+	wire.Republished
+	parsed     *ladder.Delivery
+	hasDueTime bool     // if not, NotBefore is the latest time at which the message can be due
+	isCopy     bool     // this pass has already republished the message
+	shown      *Delayed // set if the message is being stopped
+}
+
 // prepare returns the message to republish with its due time, or an error if the message must stay.
-func (r *rescheduler) prepare(level int, raw amqp.Delivery) (wire.Republished, error) {
+func (r *rescheduler) prepare(level int, raw amqp.Delivery) (*waitingMessage, error) {
 	l := r.from.client.Ladder
 	units, destination, err := l.ParseKey(wire.LadderKey(&raw))
 	if hasCopiedCC(l, &raw) {
 		err = errCopiedCC
 	}
 	if err != nil {
-		return wire.Republished{}, err
+		return nil, err
 	}
 	d := l.ParseDelivery(raw)
 	if r.targetRoutes != nil {
 		if destination, err = resolveDestination(r.targetRoutes, destination, d); err != nil {
-			return wire.Republished{}, err
+			return nil, err
 		}
 	}
 	now, unit := time.Now(), l.Config().Unit
+	m := &waitingMessage{parsed: d, hasDueTime: true, Republished: wire.Republished{
+		Delivery: &d.Delivery, Target: wire.ThroughLadder, Destination: destination, NotBefore: d.NotBefore, Margin: r.clockMargin,
+	}}
 	if level == noLevel {
-		due, err := readyMessageDueTime(now, d.NotBefore, raw.Expiration, r.from.config.Allowance)
-		return wire.Republished{Delivery: &d.Delivery, Target: wire.ThroughLadder, Destination: destination, NotBefore: due, Margin: r.clockMargin}, err
+		m.NotBefore, err = readyMessageDueTime(now, d.NotBefore, raw.Expiration, r.from.config.Allowance)
+		return m, err
 	}
 	// At worst, the message still has to wait in this level and in all lower levels of its key.
 	latest := now.Add(time.Duration(units&(1<<(level+1)-1)) * unit)
 	// The header ladder-not-before can be missing, or wrong if a program sets it itself.
 	isWrong := d.NotBefore.Before(now.AddDate(-1, 0, 0)) || d.NotBefore.After(latest.Add(time.Minute))
 	switch {
-	case isWrong && r.from == r.to:
-		return wire.Republished{}, errInvalidNotBefore
 	case isWrong:
-		d.NotBefore = latest
+		m.NotBefore, m.hasDueTime = latest, false
 	case !r.from.client.Format.HasDueTimes:
 		// Another library's header can be stale, so wait at least for the remaining lower levels.
 		if least := now.Add(time.Duration(units&(1<<level-1)) * unit); d.NotBefore.Before(least) {
-			d.NotBefore = least
+			m.NotBefore = least
 		}
 	}
-	margin := min(r.clockMargin, max(latest.Sub(d.NotBefore), 0))
-	return wire.Republished{Delivery: &d.Delivery, Target: wire.ThroughLadder, Destination: destination, NotBefore: d.NotBefore, Margin: margin}, nil
+	m.Margin = min(m.Margin, max(latest.Sub(m.NotBefore), 0))
+	return m, nil
 }
 
 // hasCopiedCC reports whether both the routing key and the header CC have a ladder's key. That
@@ -100,6 +110,9 @@ func readyMessageDueTime(now, notBefore time.Time, expiration string, allowance 
 // republished message must wait that much longer, so that it cannot be early. A difference of
 // maxClockDifference or more is an error, because nobody knows which clock the publishers share.
 func (o *Operator) measureClockMargin(ctx context.Context) (time.Duration, error) {
+	if o.client.Management == nil {
+		return 0, fmt.Errorf("%w: the management URL is missing: only the management API shows the broker's time", ladder.ErrInvalidConfig)
+	}
 	ahead, err := o.client.Management.ClockDifference(ctx)
 	if ctx.Err() != nil {
 		return 0, context.Cause(ctx)

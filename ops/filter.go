@@ -23,8 +23,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// A Filter selects failed or parked messages. Its zero value selects all. Pass [Filter.Failed] or
-// [Filter.Parked] to [Operator.ReplayFailed], [Operator.DropFailed] or [Operator.DropParked].
+// A Filter selects messages. Its zero value selects all. Pass [Filter.Failed], [Filter.Parked] or
+// [Filter.Delayed] to an operation such as [Operator.ReplayFailed] or [Operator.StopDelayed].
 type Filter struct {
 	// A message is selected if it contains Text and does not contain Except. The filter searches
 	// the body, message ID, correlation ID, destination, customer key and failure reason. It also
@@ -96,6 +96,20 @@ func (f Filter) CheckParked(p Parked) (selected bool, err error) {
 	m := p.Message
 	reason, _ := m.Headers[ladder.HeaderFailureReason].(string)
 	return f.matchesText(m.ContentType, m.ContentEncoding, m.Body, m.Headers, reason, p.MessageID, m.CorrelationId, p.Destination, p.PublishedFor, key)
+}
+
+// Delayed reports whether the filter selects a waiting or stopped message. Since and Until apply to
+// m.NotBefore.
+func (f Filter) Delayed(m Delayed) bool {
+	selected, _ := f.CheckDelayed(m)
+	return selected
+}
+
+// CheckDelayed is like [Filter.CheckFailed], for a waiting or stopped message.
+func (f Filter) CheckDelayed(m Delayed) (selected bool, err error) {
+	return f.CheckParked(Parked{
+		MessageID: m.MessageID, Destination: m.Destination, ToExchange: m.ToExchange, Key: m.Destination, NotBefore: m.NotBefore, Message: m.Message,
+	})
 }
 
 func (f Filter) matchesKey(key string, hasKey bool) bool {

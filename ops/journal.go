@@ -81,13 +81,16 @@ const (
 	NoteReplayed  NoteKind = "replayed"
 	NoteCorrected NoteKind = "corrected"
 	NoteDropped   NoteKind = "dropped"
+	// NoteStopped records [Operator.StopDelayed], for all retries and the first 10,000 messages.
+	// [Journal.Retries] does not list a retry while it is stopped.
+	NoteStopped NoteKind = "stopped"
 )
 
 // A Note says what happened to a message. Its times come from the writing program's clock.
 type Note struct {
 	Time time.Time `json:"time"`
 	Kind NoteKind  `json:"kind"`
-	// Queue is the consumer's queue, or the parking queue.
+	// Queue is the consumer's queue, or the queue of parked or of stopped messages.
 	Queue       string `json:"queue"`
 	Destination string `json:"destination"`
 	// MessageID identifies the message. A message without an ID is given one at its first failure.

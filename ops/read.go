@@ -37,8 +37,18 @@ type Result struct {
 	DroppedUserIDs int `json:"dropped_user_ids,omitempty"`
 }
 
+func (r *Result) add(other Result) {
+	r.Done, r.Kept, r.DroppedUserIDs = r.Done+other.Done, r.Kept+other.Kept, r.DroppedUserIDs+other.DroppedUserIDs
+	r.Unseen, r.Shared = append(r.Unseen, other.Unseen...), r.Shared || other.Shared
+	r.Errors = append(r.Errors, other.Errors[:min(len(other.Errors), maxResultErrors-len(r.Errors))]...)
+}
+
 func (r *Result) addDone(m *wire.Republished) {
 	r.Done++
+	r.countLostUserID(m)
+}
+
+func (r *Result) countLostUserID(m *wire.Republished) {
 	if m.LostUserID {
 		r.DroppedUserIDs++
 	}
@@ -49,6 +59,11 @@ func (r *Result) addError(err error) {
 	if len(r.Errors) < maxResultErrors {
 		r.Errors = append(r.Errors, err)
 	}
+}
+
+// addFirstError adds an error that is not about one message, and must not get lost among those.
+func (r *Result) addFirstError(err error) {
+	r.Errors = append([]error{err}, r.Errors[:min(len(r.Errors), maxResultErrors-1)]...)
 }
 
 const maxResultErrors = 100
@@ -183,7 +198,7 @@ func (o *Operator) readQueue(ctx context.Context, queue string, result *Result, 
 			if state, err := broker.Count(ctx, s, queue); err == nil && state.Messages+state.Consumers == 0 {
 				return nil
 			}
-			return fmt.Errorf("%w, or replay all messages, without a filter", limit.err())
+			return fmt.Errorf("%w, or replay all messages, without a filter or a new destination", limit.err())
 		}
 		r := &reader.Reader{Session: s, Queue: queue, Limit: o.maxMessages, Poll: o.useBasicGet, Done: o.shouldStop}
 		r.OnlyDueMessages = queue != o.client.Ladder.StoppedQueue()
@@ -192,7 +207,8 @@ func (o *Operator) readQueue(ctx context.Context, queue string, result *Result, 
 		}
 		back := false
 		defer func() { // makes sure that the broker receives all acknowledgements, even if f panics
-			if r.Abandon(ctx); !back || !r.ReadOnly {
+			r.Abandon(ctx)
+			if !back || !r.ReadOnly {
 				session.Linger(context.WithoutCancel(ctx), s.Channel)
 			}
 		}()

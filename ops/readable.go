@@ -42,8 +42,7 @@ func (l *deliveryLimit) err() error {
 // warn puts the limit, which can be nil, first among the errors of a result.
 func (l *deliveryLimit) warn(result *Result) {
 	if l != nil {
-		others := result.Errors[:min(len(result.Errors), maxResultErrors-1)]
-		result.Errors = append([]error{fmt.Errorf("%w before you try again", l.err())}, others...)
+		result.addFirstError(fmt.Errorf("%w before you try again", l.err()))
 	}
 }
 
@@ -84,7 +83,7 @@ func excludeFrom(p snapshot.PolicyValue) string {
 func deliveryLimitOf(s *snapshot.Snapshot, q management.Queue) *deliveryLimit {
 	const key, defaultSince4 = "delivery-limit", 20
 	setting := s.Setting(q, key)
-	if setting == nil && version.AtLeast(s.Broker.Version, 4, 0, 0) {
+	if setting == nil && s.Policies.Known() && version.AtLeast(s.Broker.Version, 4, 0, 0) {
 		return &deliveryLimit{q.Name, "give the queue a policy with a delivery-limit of 2147483647", defaultSince4}
 	}
 	if !snapshot.IsEffectiveDeliveryLimit(setting) {
@@ -116,5 +115,6 @@ func refuseDelayQueue(name string) error {
 	if !delayQueuePattern.MatchString(name) {
 		return nil
 	}
-	return fmt.Errorf("%w: queue %q is part of a ladder, and has no failed messages: name a consumer's queue", ladder.ErrInvalidConfig, name)
+	return fmt.Errorf("%w: queue %q is part of a ladder, and has no failed messages: name a consumer's queue, "+
+		"or see `ladder delayed scan` and `ladder stopped list`", ladder.ErrInvalidConfig, name)
 }

@@ -41,7 +41,7 @@ import (
 // as long as the queue grows by each batch. Result.Unseen names what could not be checked.
 var ErrNoRoom = errors.New("ladder: the queue has no room")
 
-// A replayer republishes failed or parked messages, as fast as their queues can take them.
+// A replayer republishes failed, parked or stopped messages, as fast as their queues can take them.
 type replayer struct {
 	from         *Operator
 	publisher    *ladder.Publisher
@@ -58,12 +58,13 @@ type replayer struct {
 type replayMessage struct {
 	wire.Republished
 	queues []string
+	note   *journal.Note // replaces the usual note; can be nil
 }
 
 // withReplayer calls f with a replayer for the target operator's ladder, then closes the replayer.
 func (o *Operator) withReplayer(ctx context.Context, to *Operator, f func(*replayer) error) (result Result, err error) {
-	if o.replayRate != 0 && (o.replayRate < backpressure.MinRate || math.IsNaN(o.replayRate) || math.IsInf(o.replayRate, 0)) {
-		return result, fmt.Errorf("%w: rate %v: must be at least %v messages a second", ladder.ErrInvalidConfig, o.replayRate, backpressure.MinRate)
+	if err := o.checkRate(); err != nil {
+		return result, err
 	}
 	p := &replayer{from: o, limiter: &backpressure.Limiter{Client: &to.client, Rate: o.replayRate, DryRun: o.dryRun, OnUnchecked: o.onUnseen}, reportedFull: map[backpressure.FullError]bool{}}
 	p.exchanges = broker.ReplayExchanges{Client: &to.client, OnRefused: func(queue string, err error) {
@@ -79,6 +80,24 @@ func (o *Operator) withReplayer(ctx context.Context, to *Operator, f func(*repla
 	err = f(p)
 	p.result.Unseen = p.limiter.Unchecked
 	return p.result, err
+}
+
+func (o *Operator) checkRate() error {
+	if o.replayRate != 0 && (o.replayRate < backpressure.MinRate || math.IsNaN(o.replayRate) || math.IsInf(o.replayRate, 0)) {
+		return fmt.Errorf("%w: rate %v: must be at least %v messages a second", ladder.ErrInvalidConfig, o.replayRate, backpressure.MinRate)
+	}
+	return nil
+}
+
+// queuesOf returns the queues whose room a message for the destination needs.
+func (p *replayer) queuesOf(resolver *snapshot.Resolver, destination string) []string {
+	queues, sure := resolver.Queues(destination)
+	if exchange, ok := entry.ParseExchangeAddress(destination); ok {
+		p.limiter.ReportUnchecked("the length limits of the queues behind exchange " + exchange)
+	} else if !sure {
+		p.limiter.ReportUnchecked("the length limits of queues whose bindings are unknown: this needs the management API, and no exchange of yours before the queue")
+	}
+	return queues
 }
 
 // replayQueue replays a queue's messages, except those for which prepare returns nil or an error.
@@ -206,7 +225,7 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 	defer cancel()
 	sent := time.Now() // taken first, so that the journal shows the replay before the handler's result
 	errs := broker.Internals.Republish(ctx, p.publisher, messages)
-	defer p.recordSent(messages, errs, sent)
+	defer p.recordSent(outgoing, errs, sent)
 	for i, m := range messages {
 		if m.Target == wire.ToQueue && errors.Is(errs[i], ladder.ErrInvalidMessage) && hasLargeHeaders(m.Delivery) {
 			m.Bare = true
@@ -229,16 +248,21 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 	return nil
 }
 
-func (p *replayer) recordSent(messages []wire.Republished, errs []error, sent time.Time) {
+func (p *replayer) recordSent(messages []*replayMessage, errs []error, sent time.Time) {
 	for i, m := range messages {
-		if errs[i] == nil {
-			queue := cmp.Or(m.Queue, p.from.client.Ladder.ParkingQueue())
-			n := journal.Note{Time: sent.UnixMilli(), Queue: queue, Destination: m.Destination, ID: m.Delivery.MessageId}
-			if key, ok := m.Delivery.Headers[ladder.HeaderFailureKey].(string); ok {
-				n.SetKey(key)
-			}
-			p.from.recorder.recordMessage(n)
+		if errs[i] != nil {
+			continue
 		}
+		queue := cmp.Or(m.Queue, p.from.client.Ladder.ParkingQueue())
+		n := journal.Note{Queue: queue, Destination: m.Destination, ID: m.Delivery.MessageId}
+		if key, ok := m.Delivery.Headers[ladder.HeaderFailureKey].(string); ok {
+			n.SetKey(key)
+		}
+		if m.note != nil {
+			n = *m.note
+		}
+		n.Time = sent.UnixMilli()
+		p.from.recorder.recordMessage(n)
 	}
 }
 
@@ -310,6 +334,10 @@ func settleAll(r *reader.Reader, sent []wire.Republished, errs []error, result *
 func describeUnsent(m *wire.Republished, err error) error {
 	if err == nil {
 		return nil
+	}
+	if errors.Is(err, wire.ErrUserID) {
+		return fmt.Errorf("%w: %s is from user %q: connect as that user or as one with the tag impersonator, or pass --drop-user-ids",
+			ErrUserID, wire.DescribeMessage(m.Delivery.MessageId), m.Delivery.UserId)
 	}
 	if exchange, ok := entry.ParseExchangeAddress(m.Destination); ok && errors.Is(err, ladder.ErrInvalidDestination) {
 		err = fmt.Errorf("%w; the message is for exchange %s: keep its present ladder until it is delivered", err, exchange)

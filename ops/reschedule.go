@@ -14,9 +14,11 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/internal/wire"
+	"github.com/rabbitladder/ladder/ops/internal/backpressure"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/change"
 	"github.com/rabbitladder/ladder/ops/internal/reader"
@@ -30,7 +32,8 @@ import (
 // Publishers and consumers can keep running. Interruptions and clocks are handled as in
 // [Operator.Move]. Messages whose header ladder-not-before is missing or impossible stay as they
 // are, and Result.Errors names them. Realign skips messages that another client is reading; see
-// Result.Shared. A message can lose its UserId; see Result.DroppedUserIDs.
+// Result.Shared. A message can lose its UserId; see Result.DroppedUserIDs. If another realignment, a
+// move or a scan is running, Realign waits for its end.
 //
 // Realign also repairs a blocked holding queue, by sending its ready messages through the levels.
 // If such a message is past its ladder-not-before, the publisher's clock may be behind. The message
@@ -58,8 +61,6 @@ func (o *Operator) newPass(ctx context.Context, progress func(Result)) (*resched
 		return nil, errDryRunUnsupported
 	case !o.client.Format.HasDueTimes:
 		return nil, fmt.Errorf("%w: %s: messages of other programs do not say reliably when they are due", ladder.ErrInvalidConfig, o.client.Ladder)
-	case o.client.Management == nil:
-		return nil, fmt.Errorf("%w: the management URL is missing: only the management API shows the broker's time", ladder.ErrInvalidConfig)
 	}
 	margin, err := o.measureClockMargin(ctx)
 	return &rescheduler{from: o, to: o, progress: progress, clockMargin: margin, pass: rand.Text()[:10]}, err
@@ -70,6 +71,8 @@ type rescheduler struct {
 	from, to      *Operator
 	targetRoutes  *snapshot.Resolver // the target ladder's bindings; nil unless messages are moved
 	pass          string             // begins the wire.HeaderPass of each copy; "" if messages are moved
+	scan          *levelScan         // can be nil
+	limiter       backpressure.Limiter
 	clockMargin   time.Duration
 	progress      func(Result)
 	publisher     *ladder.Publisher
@@ -79,8 +82,10 @@ type rescheduler struct {
 }
 
 func (r *rescheduler) run(ctx context.Context, f func(*session.Session) error) (err error) {
-	if r.holdingQueues, err = change.ExistingHolding(ctx, &r.from.client, r.from.client.Ladder.HoldingQueues()); err != nil {
-		return err
+	if r.scan == nil { // a scan leaves holding queues alone
+		if r.holdingQueues, err = change.ExistingHolding(ctx, &r.from.client, r.from.client.Ladder.HoldingQueues()); err != nil {
+			return err
+		}
 	}
 	if r.publisher, err = r.to.openPublisher(ctx); err != nil {
 		return err
@@ -89,8 +94,39 @@ func (r *rescheduler) run(ctx context.Context, f func(*session.Session) error) (
 	return r.from.client.WithSession(ctx, func(s *session.Session) error {
 		// Make sure that the broker receives all acknowledgements.
 		defer session.Linger(context.WithoutCancel(ctx), s.Channel)
+		if err := r.lock(ctx, s); err != nil {
+			return err
+		}
 		return f(s)
 	})
+}
+
+// lock keeps other passes out until s is closed. They would move messages behind the back of a
+// scan, and don't count as readers between their windows. A scan fails without the lock. Realigning
+// and moving wait for it, and go on without it if they lack the permission.
+func (r *rescheduler) lock(ctx context.Context, s *session.Session) error {
+	name := r.from.client.Ladder.String() + ".scan-lock"
+	for attempt := 0; r.from.client.Format.HasDueTimes; attempt++ {
+		err := s.Do(ctx, func(ch *amqp.Channel) error {
+			_, err := ch.QueueDeclare(name, false, false, true, false, amqp.Table{"x-queue-type": "classic"})
+			return err
+		})
+		refusal, refused := broker.AsRefusal(err)
+		switch locked := refused && refusal.Code == amqp.ResourceLocked; {
+		case err == nil || refused && !locked && r.scan == nil:
+			return nil
+		case !locked:
+			return broker.WrapError(ctx, "declare queue "+name, session.Explain(err))
+		case r.scan != nil:
+			return fmt.Errorf("%w: try again when the other scan, stop, realignment or move has ended", ErrOtherReader)
+		case attempt == 0:
+			r.from.client.Logger.WarnContext(ctx, "ladder: waiting until another operator has read the levels", "lock", name)
+		}
+		if err := await.Sleep(ctx, time.Second); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // republishAll goes through the levels, and then through the holding queues.
@@ -124,8 +160,14 @@ func (r *rescheduler) republishLevels(ctx context.Context, s *session.Session) e
 			return err
 		}
 	}
-	if transit.Unfinished {
-		r.result.Unseen = append(r.result.Unseen, "not seen: any messages that were changing levels, because the levels kept growing: repeat this when they are calm")
+	if gone := transit.Initial - r.result.Done - r.result.Kept; gone > 0 && r.scan != nil {
+		r.result.Unseen = append(r.result.Unseen, fmt.Sprintf("not seen: at least %d of the %d messages that waited at the start", gone, transit.Initial))
+	}
+	const missed = "the levels kept growing, so messages that were changing levels may have been missed: try again"
+	if transit.Unfinished && r.scan != nil {
+		r.result.addFirstError(errors.New(missed))
+	} else if transit.Unfinished {
+		r.result.Unseen = append(r.result.Unseen, missed)
 	}
 	return nil
 }
@@ -141,102 +183,89 @@ func (r *rescheduler) republishQueue(ctx context.Context, queue *reader.Level, l
 	}
 	finishing, cancel := withGracePeriod(ctx, windowGracePeriod)
 	defer cancel()
-	r.result.Shared = r.result.Shared || queue.HasOtherReader(finishing)
-	kept := r.result.Kept
+	r.result.Shared = r.result.Shared || level != noLevel && queue.HasOtherReader(finishing)
+	if err := r.requireOnlyReader(queue); err != nil {
+		return err
+	}
 	var failure error // of publishing, not of reading
-	cursor := r.newCursor(queue, level)
-	for found := true; found && err == nil && ctx.Err() == nil && cursor.remaining() > 0; {
-		found, err = queue.Read(finishing, cursor.remaining(), func(batch []amqp.Delivery) error {
-			failure = r.republishBatch(finishing, cursor, batch)
+	cursor := &reader.Cursor{
+		Level: queue, Mark: r.pass + "." + strconv.Itoa(level), Limit: r.from.maxMessages,
+		CanOvertake: r.from.client.Ladder.Config().QueueType == ladder.Quorum && version.AtLeast(queue.Session.Version(), 4, 3, 0),
+	}
+	for found := true; found && err == nil; {
+		n := cursor.Next(finishing)
+		if n == 0 || r.limiter.AwaitRate(ctx) != nil {
+			break
+		}
+		found, err = queue.Read(finishing, r.limiter.Burst(n), func(batch []amqp.Delivery) error {
+			failure = r.republishBatch(finishing, cursor, level, batch)
 			return failure
 		})
 		if found && r.progress != nil {
 			r.progress(r.result)
 		}
 	}
+	if limit != nil && queue.HasKept() {
+		r.usedLimit = limit
+		limit.warn(&r.result)
+	}
 	requeueing, cancel := withGracePeriod(ctx, windowGracePeriod)
 	defer cancel()
 	err = cmp.Or(err, queue.Requeue(requeueing), ctx.Err())
 	// This second look also waits until the queue has applied our acknowledgements.
-	r.result.Shared = r.result.Shared || queue.Length > 0 && queue.HasOtherReader(requeueing)
-	if limit != nil && (r.result.Kept > kept || failure != nil) {
-		r.usedLimit = limit
-		limit.warn(&r.result)
+	r.result.Shared = r.result.Shared || level != noLevel && queue.Length > 0 && queue.HasOtherReader(requeueing)
+	if errors.Is(failure, ladder.ErrOutcomeUnknown) {
+		failure = fmt.Errorf("%w; the messages of this batch may arrive twice", failure)
 	}
 	if failure != nil {
 		return fmt.Errorf("ladder: republish the messages of %s: %w", queue.Queue, failure)
 	}
-	return r.from.explainReadError(ctx, queue.Queue, err)
+	return cmp.Or(r.from.explainReadError(ctx, queue.Queue, err), r.requireOnlyReader(queue))
 }
 
-// A cursor knows how far a level must be read to get all messages that it had at the start.
-type cursor struct {
-	*reader.Level
-	level       int
-	mark        string // the wire.HeaderPass of copies that were made from this level
-	limit, read int
-	// From RabbitMQ 4.3 on, copies and new messages overtake old messages with a lower priority.
-	canOvertake, sawPriority bool
-}
-
-func (r *rescheduler) newCursor(queue *reader.Level, level int) *cursor {
-	return &cursor{
-		Level: queue, level: level, mark: r.pass + "." + strconv.Itoa(level), limit: r.from.maxMessages,
-		canOvertake: r.from.client.Ladder.Config().QueueType == ladder.Quorum && version.AtLeast(queue.Session.Version(), 4, 3, 0),
+// requireOnlyReader ends a scan beside another reader. Realigning and moving go on.
+func (r *rescheduler) requireOnlyReader(queue *reader.Level) error {
+	if r.scan != nil && r.result.Shared {
+		return fmt.Errorf("%w: it has messages of %s", ErrOtherReader, queue.Queue)
 	}
-}
-
-func (c *cursor) remaining() int {
-	n := max(c.Length, 1)
-	if c.canOvertake && c.sawPriority {
-		n *= 2 // new messages may have been counted in place of old ones
-	}
-	if c.limit > 0 {
-		n = min(n, c.limit)
-	}
-	return n - c.read
-}
-
-// admit counts a message. It returns false for a copy that has come back to its level, and must
-// stay unacknowledged so that the messages behind it can be read.
-func (c *cursor) admit(raw *amqp.Delivery) bool {
-	if c.canOvertake && raw.Headers[wire.HeaderPass] == c.mark {
-		return false
-	}
-	c.read++
-	c.sawPriority = c.sawPriority || raw.Priority > 0
-	return true
+	return nil
 }
 
 // republishBatch republishes messages of a level, and removes those that were confirmed.
-func (r *rescheduler) republishBatch(ctx context.Context, queue *cursor, batch []amqp.Delivery) (failure error) {
+func (r *rescheduler) republishBatch(ctx context.Context, queue *reader.Cursor, level int, batch []amqp.Delivery) (failure error) {
+	var messages []*waitingMessage
 	var outgoing []wire.Republished
-	var isCopy []bool
 	for _, raw := range batch {
-		if !queue.admit(&raw) {
+		if !queue.Admit(&raw) {
 			continue
 		}
-		mark, _ := raw.Headers[wire.HeaderPass].(string)
-		copied := r.pass != "" && strings.HasPrefix(mark, r.pass)
-		next, err := r.prepare(queue.level, raw)
+		m, err := r.prepare(level, raw)
+		if err == nil && r.pass != "" {
+			err = r.addToPass(m, &raw, queue.Mark)
+		}
 		switch {
 		case errors.Is(err, errAboutToExpire):
 			r.result.Kept++
 		case err != nil:
 			r.result.addError(fmt.Errorf("%s: %w", wire.DescribeMessage(raw.MessageId), err))
 		default:
-			if r.pass != "" {
-				next.Delivery.Headers[wire.HeaderPass] = queue.mark
-			}
-			outgoing, isCopy = append(outgoing, next), append(isCopy, copied)
+			messages, outgoing = append(messages, m), append(outgoing, m.Republished)
 		}
 	}
+	r.limiter.Spend(len(outgoing))
 	for i, err := range broker.Internals.Republish(ctx, r.publisher, outgoing) {
 		switch m := &outgoing[i]; {
 		case err == nil:
-			if queue.Remove(m.Delivery); !isCopy[i] {
-				r.result.addDone(m)
+			queue.Remove(m.Delivery)
+			if r.pass != "" && m.SentTo == queue.Queue {
+				queue.Copies++
 			}
+			messages[i].LostUserID = m.LostUserID
+			r.count(messages[i])
+		case errors.Is(err, wire.ErrUserID):
+			failure = describeUnsent(m, err)
+		case m.Target == wire.ToStopped && (errors.Is(err, ladder.ErrNacked) || errors.Is(err, ladder.ErrUnroutable)):
+			failure = fmt.Errorf("queue %s is full, down or deleted: %w", r.to.client.Ladder.StoppedQueue(), err)
 		case isMessageError(err):
 			r.result.addError(describeUnsent(m, err))
 		default:
@@ -244,4 +273,31 @@ func (r *rescheduler) republishBatch(ctx context.Context, queue *cursor, batch [
 		}
 	}
 	return failure
+}
+
+// addToPass prepares a message that stays in its ladder. An error says why it must be put back.
+func (r *rescheduler) addToPass(m *waitingMessage, raw *amqp.Delivery, mark string) error {
+	earlier, _ := raw.Headers[wire.HeaderPass].(string)
+	if m.isCopy = strings.HasPrefix(earlier, r.pass); r.scan != nil && !m.isCopy {
+		r.scan.judge(m)
+	}
+	switch {
+	case m.Target == wire.ToStopped:
+	case m.hasDueTime:
+		m.Delivery.Headers[wire.HeaderPass] = mark
+	default:
+		return errInvalidNotBefore
+	}
+	return nil
+}
+
+// count adds a message to the result, once the broker has confirmed its copy.
+func (r *rescheduler) count(m *waitingMessage) {
+	switch {
+	case m.isCopy:
+	case r.scan != nil:
+		r.scan.record(m, &r.result)
+	default:
+		r.result.addDone(&m.Republished)
+	}
 }

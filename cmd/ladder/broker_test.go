@@ -377,7 +377,7 @@ func TestMoveOnTheCommandLine(t *testing.T) {
 	}
 	r := command(t, append(flags, "realign")...)
 	require.Equal(t, 0, r.code, r.out+r.err)
-	assert.Regexp(t, `^realigned [3-6], kept 0\n$`, r.out)
+	assert.Regexp(t, `^realigned 3, kept 0\n$`, r.out)
 	r = command(t, append(flags, "move", "--to-levels", "10")...)
 	assert.Equal(t, 2, r.code, "it does not ask where there is no terminal")
 	r = command(t, append(flags, "move", "--to-levels", "10", "--yes")...)

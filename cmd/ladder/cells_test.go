@@ -70,7 +70,7 @@ func TestPipesGetWholeReasons(t *testing.T) {
 
 func TestShowAcceptsAnIdentifierThatIsCutTwice(t *testing.T) {
 	t.Parallel()
-	flags := showFlags{ID: new("ord…17…eu")}
+	flags := idArgument{ID: new("ord…17…eu")}
 	assert.True(t, flags.matchesID("order-17-for-eu"))
 	assert.False(t, flags.matchesID("order-18-for-eu"))
 }

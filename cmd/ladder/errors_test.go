@@ -115,7 +115,10 @@ func TestAMissingLadderIsNoException(t *testing.T) {
 	flags, address := at(t)
 	_, err := channel(t, address).QueueDeclare("mailer", true, false, false, false, nil)
 	require.NoError(t, err)
-	for _, line := range []string{"parking list", "parking show", "parking replay", "parking drop --yes --note=x", "bind mailer a", "realign", "publish a 1s --body b"} {
+	for _, line := range []string{
+		"parking list", "parking show", "parking replay", "parking drop --yes --note=x", "bind mailer a", "realign", "publish a 1s --body b",
+		"delayed scan --yes", "delayed stop --all --yes", "stopped list", "stopped replay",
+	} {
 		r := command(t, append(strings.Fields(line), flags...)...)
 		assert.Equal(t, exitFailed, r.code, line)
 		assert.Regexp(t, "^ladder: ladder.5x100ms does not exist or is incomplete: check .*: no (queue|exchange) 'ladder.5x100ms.* declare`", r.err, line)

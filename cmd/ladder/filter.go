@@ -66,13 +66,20 @@ func (f filter) withSearchErrors(result ops.Result) ops.Result {
 // check rejects blank flags, and single-value flags that are repeated.
 func (f filterFlags) check() error {
 	for name, values := range map[string][]string{"message-id": f.MessageID, "for-key": f.ForKey, "search": f.Search, "except": f.Except, "since": f.Since, "until": f.Until} {
-		if len(values) > 1 && name != "message-id" && name != "except" {
-			return fmt.Errorf("%w: --%s %q: must be given only once", errUsage, name, values)
+		if err := checkFilterFlag(name, values); err != nil {
+			return err
 		}
-		for _, value := range values {
-			if err := checkNotBlank(name, &value); err != nil {
-				return err
-			}
+	}
+	return nil
+}
+
+func checkFilterFlag(name string, values []string) error {
+	if len(values) > 1 && name != "message-id" && name != "except" {
+		return fmt.Errorf("%w: --%s %q: must be given only once", errUsage, name, values)
+	}
+	for _, value := range values {
+		if err := checkNotBlank(name, &value); err != nil {
+			return err
 		}
 	}
 	return nil

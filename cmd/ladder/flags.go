@@ -192,6 +192,13 @@ func logTo(out io.Writer) func(*ops.Config) {
 	return func(config *ops.Config) { config.Connection.Logger = slog.New(slog.NewTextHandler(out, nil)) }
 }
 
+// logWarningsTo is like logTo, but leaves out lines such as a publisher's "connected".
+func logWarningsTo(out io.Writer) func(*ops.Config) {
+	return func(config *ops.Config) {
+		config.Connection.Logger = slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	}
+}
+
 // obviousHostPattern matches a URL in which the text after "user:password@" is clearly a host: it
 // is localhost, or has a port or a dot.
 var obviousHostPattern = regexp.MustCompile(`^\w+://[^/]*:[^/]*@(localhost|[^/@]+(:\d+|\.[^/@]+))/`)
@@ -280,11 +287,11 @@ func (f *ladderFlags) failIfIncomplete(isIncomplete bool) error {
 // checkOutput returns an error if the selected command does not support the format of --output.
 func (f *ladderFlags) checkOutput(parsed *kong.Context) error {
 	switch parsed.Selected().Target.Interface().(type) {
-	case failedListCommand, parkingListCommand, timersListCommand, timersSchedulesCommand:
+	case failedListCommand, parkingListCommand, delayedScanCommand, stoppedListCommand, timersListCommand, timersSchedulesCommand:
 	case retriesListCommand, retriesCountCommand, retriesHoldsCommand, historyCommand, actionsCommand:
 	default:
 		if f.wantsCSV() {
-			return errors.New(`--output csv: only "failed list", "parking list", "timers list", "timers schedules", "retries", "history" and "actions" have this format: use text or json`)
+			return errors.New(`--output csv: only "failed list", "parking list", "delayed scan", "stopped list", "timers list", "timers schedules", "retries", "history" and "actions" have this format: use text or json`)
 		}
 	}
 	return nil

@@ -23,7 +23,7 @@ func TestHelpListsAllCommandsBriefly(t *testing.T) {
 	t.Parallel()
 	help := helpOn(t, "")
 	assertFits(t, help, 80)
-	assert.LessOrEqual(t, strings.Count(help, "\n"), 42)
+	assert.LessOrEqual(t, strings.Count(help, "\n"), 44)
 	for _, node := range kong.Must(&commandLine{}).Model.Children {
 		assert.Regexp(t, `(?m)^  (\w+, )*`+node.Name+`\b`, help)
 	}
@@ -91,7 +91,7 @@ func TestUsageErrorsPointAtHelp(t *testing.T) {
 		"holds":                "unknown command holds, did you mean `ladder retries holds`?\nTry `ladder --help`.",
 		"help holds":           "unknown command holds, did you mean `ladder retries holds`?\nTry `ladder --help`.",
 		"-o json insspect":     "did you mean `ladder inspect`?\nTry `ladder --help`.",
-		"replay mailer":        "did you mean `ladder failed replay` or `ladder parking replay`?",
+		"replay mailer":        "did you mean `ladder failed replay` or `ladder parking replay` or `ladder stopped replay`?",
 		"insp":                 `unknown command insp, did you mean "inspect"?`,
 		"nonsense":             "unknown command nonsense\nTry `ladder --help`.",
 		"failed lsit":          "did you mean `ladder failed list`?\nTry `ladder failed --help`.",

@@ -75,7 +75,7 @@ func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 	if rows == 0 {
 		printProse(stdio.err, noHistoryHint)
 		if l, err := flags.ladder(); err == nil && l.StoppedQueue() != "" {
-			printProse(stdio.err, commandline.Complete("To see whether a message is still waiting, run `ladder delayed scan --search TEXT`.", l))
+			printProse(stdio.err, commandline.Complete("To see whether a message is still waiting, run `ladder delayed scan` with --message-id or --search.", l))
 		}
 	}
 	reportOmittedRows(stdio.err, earlier, "earlier note")
@@ -92,7 +92,7 @@ func describeEvent(n ops.Note) string {
 		return "late by " + formatElapsed(n.Due, n.Time)
 	case n.Kind == ops.NoteDeferred:
 		return "deferred, its key was held or busy"
-	case !n.Next.IsZero():
+	case !n.Next.IsZero() && n.By == "":
 		return fmt.Sprintf("%s, next after %s", n.Kind, formatElapsed(n.Time, n.Next))
 	case n.Kind == ops.NoteCorrected && n.By != "":
 		return "corrected and replayed by " + n.By

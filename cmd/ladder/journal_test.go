@@ -295,7 +295,7 @@ func TestCommandsWithoutAJournal(t *testing.T) {
 		assert.Equal(t, exitUsage, r.code, arguments)
 		assert.Contains(t, r.err, want)
 	}
-	assert.Contains(t, command(t, "retries", "--help").out, "cannot be cancelled or hurried")
+	assert.Contains(t, command(t, "retries", "--help").out, "stops waiting retries")
 }
 
 func TestGroupsNameTheOnlyCustomerWhoFails(t *testing.T) {

@@ -15,6 +15,10 @@ import (
 // listFlags are the flags of commands that list failed or parked messages.
 type listFlags struct {
 	filterFlags
+	mostFlag
+}
+
+type mostFlag struct {
 	Most int `aliases:"limit" help:"The most messages to list. With -o csv, the default is all." default:"20"`
 }
 
@@ -30,8 +34,7 @@ func rowLimit(limit int, flags *ladderFlags, parsed *kong.Context) (int, error) 
 	return limit, nil
 }
 
-// A queueList scans a failed queue or the parking queue, and prints the messages that match the
-// flags.
+// A queueList scans failed, parked or stopped messages, and prints those that match the flags.
 type queueList[T any] struct {
 	listFlags
 	isFiltered bool
@@ -42,11 +45,15 @@ type queueList[T any] struct {
 }
 
 func (l queueList[T]) run(flags *ladderFlags, parsed *kong.Context, stdio streams) error {
-	limit, err := rowLimit(l.Most, flags, parsed)
+	filter, err := l.filter()
 	if err != nil {
 		return err
 	}
-	filter, err := l.filter()
+	return l.runWith(filter, flags, parsed, stdio)
+}
+
+func (l queueList[T]) runWith(filter filter, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
+	limit, err := rowLimit(l.Most, flags, parsed)
 	if err != nil {
 		return err
 	}

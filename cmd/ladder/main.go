@@ -44,6 +44,8 @@ type commandLine struct {
 	Retries retriesCommands `cmd:"" group:"Everyday" help:"Show waiting retries, their causes and holds, from the journal."`
 	History historyCommand  `cmd:"" group:"Everyday" summary:"Show what happened to messages, attempt by attempt." help:"Show what happened to messages, attempt by attempt, from the journal."`
 	Parking parkingCommands `cmd:"" group:"Everyday" help:"List, show, replay or drop parked messages."`
+	Delayed delayedCommands `cmd:"" group:"Everyday" help:"Find or stop waiting messages, in an incident."`
+	Stopped stoppedCommands `cmd:"" group:"Everyday" help:"List, show, replay, hurry or drop stopped messages."`
 	Pause   pauseCommand    `cmd:"" group:"Everyday" help:"Make all consumers of a queue stop taking messages."`
 	Resume  resumeCommand   `cmd:"" group:"Everyday" help:"End the pause of a queue."`
 	Timers  timersCommands  `cmd:"" group:"Everyday" help:"List and change timers and schedules in PostgreSQL."`

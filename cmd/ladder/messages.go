@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"math"
 	"slices"
@@ -100,31 +101,43 @@ func confirmAndDrop[T any](
 	}
 	*selection.unsearchable = unsearchableMessages{} // reset, or the dry run's messages would count twice
 	clear(selection.matchedIDs)
-	result, err := drop(ctx, o, c.Note, func(message T) bool {
+	choose := func(message T) bool {
 		if !matches(message) || limit == 0 {
 			return false
 		}
 		limit--
 		return true
-	})
-	if takesAll && c.Yes && errors.Is(err, ops.ErrDeliveryLimit) {
-		result, err = drop(ctx, o, c.Note, nil)
 	}
+	if takesAll && c.Yes {
+		choose = nil // see ops.ErrDeliveryLimit
+	}
+	result, err := drop(ctx, o, c.Note, choose)
 	return reportSelected(stdio, flags, "dropped", selection, result, err)
 }
 
 // reportSelected is [reportResult] for a replay or a drop. It also names each --message-id that has
 // matched nothing.
 func reportSelected(stdio streams, flags *ladderFlags, verb string, selection filter, result ops.Result, err error) error {
-	for _, id := range slices.Sorted(maps.Keys(selection.ids)) {
-		if err == nil && !selection.matchedIDs[id] {
-			printNotice(stdio.err, fmt.Sprintf("found no matching message with the identifier %q.", id))
-		}
-	}
+	selection.reportUnmatchedIDs(stdio.err, err)
 	if isTerminal(stdio.out) && isTerminal(stdio.err) && !flags.wantsJSON() {
 		result.Unseen = nil // replayFlags.apply has already printed these lines
 	}
 	return reportResult(stdio, flags, verb, selection.withSearchErrors(result), err)
+}
+
+func (f filter) reportUnmatchedIDs(out io.Writer, err error) {
+	for _, id := range slices.Sorted(maps.Keys(f.ids)) {
+		if err == nil && !f.matchedIDs[id] {
+			printNotice(out, fmt.Sprintf("found no matching message with the identifier %q.", id))
+		}
+	}
+}
+
+func warnOfDroppedUserIDs(out io.Writer, result ops.Result) {
+	if result.DroppedUserIDs > 0 {
+		printNotice(out, fmt.Sprintf("warning: %s lost the UserId of another user. To keep it next time, give this command's user the tag impersonator.",
+			pluralize(result.DroppedUserIDs, "message")))
+	}
 }
 
 // reportResult prints how many messages an operation has processed, and returns the command's
@@ -133,10 +146,7 @@ func reportResult(stdio streams, flags *ladderFlags, verb string, result ops.Res
 	if err != nil && result.Done+result.Kept+result.Holding == 0 {
 		return err
 	}
-	if result.DroppedUserIDs > 0 {
-		printNotice(stdio.err, fmt.Sprintf("warning: %s lost the UserId of another user. To keep it next time, give this command's user the tag impersonator.",
-			pluralize(result.DroppedUserIDs, "message")))
-	}
+	warnOfDroppedUserIDs(stdio.err, result)
 	failures := []string{}
 	for _, failure := range result.Errors {
 		failures = append(failures, failure.Error())

@@ -18,7 +18,7 @@ type moveCommand struct {
 func (moveCommand) Help() string {
 	return `Moves all waiting messages to another ladder, each with the rest of its delay. Before that, declare the other ladder, bind its queues
 and stop the publishers of this one. Messages stay here if no queue is bound to their destination in the other ladder. If you
-interrupt the command, no message is lost: run it again.
+interrupt the command, no message is lost: run it again. Stopped messages are moved too, and stay stopped.
 
 Messages in holding queues cannot be moved. The command counts them and exits with 1: keep this ladder until it has delivered them.
 
@@ -29,7 +29,7 @@ Examples:
 }
 
 func (c *moveCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
-	from, l, err := flags.operator()
+	from, l, err := flags.operator(logWarningsTo(stdio.err))
 	if err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ Example:
 }
 
 func (c *realignCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
-	o, l, err := flags.operator()
+	o, l, err := flags.operator(logWarningsTo(stdio.err))
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"math"
 	"os"
 	"syscall"
 	"time"
@@ -37,6 +38,52 @@ func printList[T any](out io.Writer, write func(io.Writer, iter.Seq[T]) error, r
 		err = buffer.Flush()
 	}
 	return err
+}
+
+// printSpooled is like printList, but prints nothing before reading has ended. A pager must never
+// block a scan of the levels, because the messages that the scan has taken could not fall due.
+func printSpooled[T any](out io.Writer, write func(io.Writer, iter.Seq[T]) error, read func(yield func(T) bool) error) error {
+	var s spool
+	defer s.close()
+	if err := printList(redirect(out, &s), write, read); err != nil {
+		return err
+	}
+	return s.copyTo(unescaped(out))
+}
+
+// A spool keeps the first listBufferSize bytes in memory, and the rest in a temporary file.
+type spool struct {
+	head []byte
+	rest *os.File
+}
+
+func (s *spool) Write(b []byte) (n int, err error) {
+	if s.rest == nil && len(s.head)+len(b) <= listBufferSize {
+		s.head = append(s.head, b...)
+		return len(b), nil
+	}
+	if s.rest == nil {
+		if s.rest, err = os.CreateTemp("", "ladder-*"); err != nil {
+			return 0, fmt.Errorf("a list of over %d MiB needs a temporary file: %w", listBufferSize>>20, err)
+		}
+		_ = os.Remove(s.rest.Name()) // no message stays on disk if the process is killed
+	}
+	return s.rest.Write(b)
+}
+
+func (s *spool) copyTo(out io.Writer) error {
+	_, err := out.Write(s.head)
+	if err == nil && s.rest != nil {
+		_, err = io.Copy(out, io.NewSectionReader(s.rest, 0, math.MaxInt64))
+	}
+	return err
+}
+
+func (s *spool) close() {
+	if s.rest != nil {
+		_ = s.rest.Close()
+		_ = os.Remove(s.rest.Name()) // Windows cannot remove an open file
+	}
 }
 
 // isClosedOutput reports whether err comes from a closed pipe, as with `| head`, which needs no

@@ -28,9 +28,10 @@ type retriesCommands struct {
 const needsJournalHelp = `It needs the journal: set Journal: true in the ladder.Config of the consumers. Their notes arrive within five seconds, and the
 journal keeps them for seven days by default. Times are in this machine's zone.`
 
-const retriesCannotChangeHelp = `A waiting retry cannot be cancelled or hurried. Use a timer for work that needs that.`
+const stopRetriesHelp = `In an incident, "ladder delayed stop --queue QUEUE" stops waiting retries, and "ladder stopped replay --queue QUEUE --now"
+then hurries them.`
 
-func (retriesCommands) Help() string { return needsJournalHelp + "\n\n" + retriesCannotChangeHelp }
+func (retriesCommands) Help() string { return needsJournalHelp + "\n\n" + stopRetriesHelp }
 
 type optionalQueueArgument struct {
 	Queue *string `arg:"" optional:"" help:"The consumer's queue, such as mailer. Default: all queues."`
@@ -49,7 +50,7 @@ type retriesListCommand struct {
 
 func (retriesListCommand) Help() string {
 	return `Lists the last attempt of each message that waits, with the next retry first. The filters apply to the note of that attempt.
-A retry is overdue if it was due over a minute ago and has no note yet. ` + retriesCannotChangeHelp + `
+A retry is overdue if it was due over a minute ago and has no note yet. ` + stopRetriesHelp + `
 
 ` + needsJournalHelp + `
 

@@ -17,11 +17,15 @@ import (
 
 // showFlags select the message that "failed show" or "parking show" prints.
 type showFlags struct {
-	ID *string `arg:"" optional:"" help:"The message's identifier, also as a table shortens it with \"…\". Default: the first message that matches."`
+	idArgument
 	filterFlags
 }
 
-func (c showFlags) matchesID(id string) bool {
+type idArgument struct {
+	ID *string `arg:"" optional:"" help:"The message's identifier, also as a table shortens it with \"…\". Default: the first message that matches."`
+}
+
+func (c idArgument) matchesID(id string) bool {
 	if c.ID == nil || !strings.Contains(*c.ID, "…") {
 		return c.ID == nil || *c.ID == id
 	}
@@ -58,21 +62,25 @@ func (c *parkingShowCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 	})
 }
 
-// show prints the first message that scan yields. The scan has put all messages back before the
-// journal is read or anything is printed, because both can be slow.
-func (c showFlags) show(
-	ctx context.Context, flags *ladderFlags, stdio streams, what string, hasOtherFilter bool,
-	scan func(*ops.Operator, filter, func(shownMessage) bool) (ops.Scan, error),
-) error {
+// A showScan yields the messages that match a filter.
+type showScan func(*ops.Operator, filter, func(shownMessage) bool) (ops.Scan, error)
+
+func (c showFlags) show(ctx context.Context, flags *ladderFlags, stdio streams, what string, hasOtherFilter bool, scan showScan) error {
+	filter, err := c.filter()
+	if err != nil {
+		return err
+	}
+	return c.showFirst(ctx, flags, stdio, what, filter, c.isSet() || hasOtherFilter, scan)
+}
+
+// showFirst prints the first message that scan yields. The scan has put all messages back before
+// the journal is read or anything is printed, because both can be slow.
+func (c idArgument) showFirst(ctx context.Context, flags *ladderFlags, stdio streams, what string, filter filter, isFiltered bool, scan showScan) error {
 	if c.ID != nil {
 		if strings.TrimSpace(*c.ID) == "" {
 			return fmt.Errorf("%w: the identifier %q: must not be empty or only white space", errUsage, *c.ID)
 		}
 		what += fmt.Sprintf(" with the identifier %q", *c.ID)
-	}
-	filter, err := c.filter()
-	if err != nil {
-		return err
 	}
 	o, _, err := flags.operator()
 	if err != nil {
@@ -80,7 +88,7 @@ func (c showFlags) show(
 	}
 	defer o.Close()
 	const enough = 2 // to tell whether several messages match
-	if c.ID == nil && !c.isSet() && !hasOtherFilter {
+	if c.ID == nil && !isFiltered {
 		o = o.First(enough)
 	}
 	var found []shownMessage

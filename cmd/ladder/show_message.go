@@ -23,7 +23,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// A shownMessage is a failed or parked message, prepared for printing in full.
+// A shownMessage is a failed, parked or stopped message, prepared for printing in full.
 type shownMessage struct {
 	amqp.Publishing
 	failedIn string // the consumer's queue, if it is known
@@ -86,6 +86,25 @@ func newShownParked(p ops.Parked) shownMessage {
 			parkedJSON
 			detailsJSON
 		}{parkedJSON{p, m.Headers, newBodyJSON(m.ContentType, m.ContentEncoding, m.Body)}, details}
+	}
+	return m
+}
+
+func newShownStopped(d ops.Delayed) shownMessage {
+	m := shownMessage{Publishing: d.Message, summary: []labeledValue{
+		{"Destination", d.Destination},
+		{"For exchange", d.ToExchange},
+		{"Queue", d.Queue},
+		{"Next attempt", strconv.Itoa(d.Attempt)},
+		{"Sent", formatIfSet(d.Sent)},
+		{"Due", formatIfSet(d.NotBefore)},
+	}}
+	m.Headers = tables.ForJSON(m.Headers) // also removes the signature
+	m.toJSON = func(details detailsJSON) any {
+		return struct {
+			delayedJSON
+			detailsJSON
+		}{newDelayedJSON(d), details}
 	}
 	return m
 }

@@ -51,6 +51,9 @@ const (
 	Replayed  Kind = "replayed"
 	Corrected Kind = "corrected"
 	Dropped   Kind = "dropped"
+	// Stopped means that an operator has taken a message out of the levels. For a retry, the note
+	// ends the wait. A Replayed note whose Next equals this note's Due undoes that.
+	Stopped Kind = "stopped"
 	// Deferred means that a retry has arrived, and now waits because its customer key is held back or
 	// busy.
 	Deferred Kind = "deferred"
@@ -195,7 +198,7 @@ func (n *Note) valid() bool {
 	switch n.Kind {
 	case Retried, Postponed:
 		return n.Next != 0
-	case Failed, Succeeded, Late, Replayed, Corrected, Dropped, Deferred:
+	case Failed, Succeeded, Late, Replayed, Corrected, Dropped, Stopped, Deferred:
 		return true
 	case Holding, Released, KeyHolding, KeyReleased, Acted:
 		return n.Ref != "" && n.Since != 0

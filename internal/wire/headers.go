@@ -18,6 +18,10 @@ const HeaderDeliveryTime = "x-opt-delivery-time"
 // handler has copied the headers of a received message.
 const HeaderHandledIn = "ladder-handled-in"
 
+// HeaderDeferred marks a message that waits in the ladder because its customer key is held back or
+// busy, or because its queue is paused.
+const HeaderDeferred = "ladder-deferred"
+
 // HeaderPass marks the copies that an operator publishes in one pass through the levels, so that
 // the pass recognizes them when it reads them again. Handlers do not see it.
 const HeaderPass = "ladder-pass"

@@ -21,8 +21,12 @@ type Republished struct {
 	NotBefore   time.Time // when the message is due; the zero time means now
 	// Margin makes the message wait longer than NotBefore says, without changing its header.
 	Margin time.Duration
+	// KeepUserID makes the publish fail with ErrUserID if the message would lose its UserId.
+	KeepUserID bool
 	// LostUserID is a result. It means that the broker accepted the message only without its UserId.
 	LostUserID bool
+	// SentTo is a result. It names the exchange that the message was published to.
+	SentTo string
 
 	// The following fields apply only if Target is ToQueue.
 
@@ -57,7 +61,13 @@ const (
 	ToParking
 	// ToQueue sends the message straight to Queue, and resets its count of attempts.
 	ToQueue
+	// ToStopped sends the message straight to the ladder's queue of stopped messages. The message
+	// keeps the ladder's headers.
+	ToStopped
 )
+
+// ErrUserID is the error for Republished.KeepUserID.
+var ErrUserID = fmt.Errorf("%w: the broker refuses its UserId", confirm.ErrInvalidMessage)
 
 // DroppedHeadersReason starts the failure reason of a message that had unreadable headers. The
 // consumer removes those headers and moves the message to the queue for failed messages. This

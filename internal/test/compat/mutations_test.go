@@ -95,7 +95,7 @@ var mutations = []mutation{
 	},
 	{
 		name:  "a renamed header of deferred messages",
-		files: `^message\.go$`, pattern: `"ladder-deferred"`, replacement: `"ladder-waiting"`,
+		files: `^internal/wire/headers\.go$`, pattern: `"ladder-deferred"`, replacement: `"ladder-waiting"`,
 		check: fromRelease(withKeys, checkData("keys")), cause: `(?s)^step 2.*unexpected: keys: [^\n]*waited for its key: false`,
 	},
 	{

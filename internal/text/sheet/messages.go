@@ -55,6 +55,18 @@ func Parked(w io.Writer, zone *time.Location) *Sorted[ops.Parked] {
 	})
 }
 
+// Delayed returns a writer for waiting or stopped messages, sorted by due time.
+func Delayed(w io.Writer, zone *time.Location) *Sorted[ops.Delayed] {
+	heading := []string{"message_id", "correlation_id", "destination", "to_exchange", "queue", "attempt", "sent", "sent_zone", "due", "due_zone"}
+	at := func(m ops.Delayed) time.Time { return m.NotBefore }
+	return newSorted(w, slices.Concat(heading, contentHeading), at, func(m ops.Delayed) []string {
+		sent, sentZone := Time(m.Sent, zone)
+		due, dueZone := Time(m.NotBefore, zone)
+		return slices.Concat([]string{m.MessageID, m.Message.CorrelationId, m.Destination, m.ToExchange, m.Queue, strconv.Itoa(m.Attempt), sent, sentZone, due, dueZone},
+			contentCells(m.Message.Headers, m.Message.ContentType, m.Message.ContentEncoding, m.Message.Body))
+	})
+}
+
 var contentHeading = []string{"bytes", "headers", "body_encoding", "body"}
 
 // contentCells returns the cells for the columns in contentHeading. A text body is decompressed and

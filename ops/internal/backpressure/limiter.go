@@ -3,6 +3,7 @@
 package backpressure
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -68,8 +69,8 @@ func (e FullError) Error() string {
 func (l *Limiter) Admit(ctx context.Context, loads []Load, numLater int) (n int, err error) {
 	limit := len(loads)
 	if l.Rate > 0 && !l.DryRun {
-		limit = int(min(float64(limit), max(l.Rate/10, 1)))
-		if err := await.Sleep(ctx, time.Until(l.nextSendAt)); err != nil {
+		limit = l.Burst(limit)
+		if err := l.AwaitRate(ctx); err != nil {
 			return 0, err
 		}
 	}
@@ -84,10 +85,29 @@ func (l *Limiter) Admit(ctx context.Context, loads []Load, numLater int) (n int,
 			return 0, err
 		}
 	}
+	l.Spend(n)
+	return n, nil
+}
+
+// AwaitRate waits until the rate allows more messages. AwaitRate, Burst and Spend replace Admit for
+// a caller that must wait before it reads its messages.
+func (l *Limiter) AwaitRate(ctx context.Context) error {
+	return cmp.Or(await.Sleep(ctx, time.Until(l.nextSendAt)), ctx.Err())
+}
+
+// Burst returns how many of n messages the rate allows at once.
+func (l *Limiter) Burst(n int) int {
+	if l.Rate == 0 {
+		return n
+	}
+	return int(min(float64(n), max(l.Rate/10, 1)))
+}
+
+// Spend counts n messages towards the rate.
+func (l *Limiter) Spend(n int) {
 	if l.Rate > 0 {
 		l.nextSendAt = time.Now().Add(time.Duration(float64(n) / l.Rate * float64(time.Second)))
 	}
-	return n, nil
 }
 
 func pollInterval(began time.Time) time.Duration {

@@ -53,6 +53,10 @@ func (v *View) countWaitEnds(h hasher) map[uint64]int32 {
 	for e := range v.All() {
 		if e.Again {
 			ends[h.waitKey(e, e.Due)]++
+		} else if e.Kind == journal.Replayed && e.Next != 0 { // a stopped retry waits again
+			if key := h.waitKey(e, e.Next); ends[key] > 0 {
+				ends[key]--
+			}
 		}
 	}
 	return ends

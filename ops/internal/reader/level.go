@@ -18,10 +18,10 @@ import (
 // A Level reads a queue whose messages must keep their order. Only the first message of a level can
 // expire, so a message that is requeued behind a younger one is late.
 //
-// A quorum queue requeues the messages that are in flight to a cancelled consumer ahead of all
-// others. So a Level never reads ahead, as a Reader does. It subscribes for a window of messages,
-// receives them all, and unsubscribes before it acknowledges any. If the process is killed, the
-// broker requeues the window in order, because all its messages belong to one consumer.
+// When a consumer is cancelled, a quorum queue requeues its undelivered messages first. So, unlike
+// a Reader, a Level never reads ahead. It subscribes for a window of messages, receives them all,
+// and unsubscribes before it acknowledges any. If the process is killed, the broker requeues the
+// window in order, because all its messages belong to one consumer.
 type Level struct {
 	Session *session.Session
 	Queue   string
@@ -30,11 +30,12 @@ type Level struct {
 	windowLimit int             // suits the size of recent messages; 0 if the queue may be empty
 	window      []uint64        // the delivery tags of the current window
 	removed     map[uint64]bool // among those tags
+	redelivered bool            // the last message had been requeued before
 	kept        [][]uint64      // the unacknowledged tags of each earlier window
 }
 
-// MaxWindow is the most messages that one call of Level.Read gets.
-const MaxWindow = 200
+// maxWindow is the most messages that one call of Level.Read gets.
+const maxWindow = 200
 
 // Read calls f with up to n further messages, in several batches if they are large. A message stays
 // unacknowledged until Requeue, unless f passes it to Remove. found is false if the queue is empty.
@@ -60,6 +61,7 @@ func (l *Level) get(ctx context.Context, f func([]amqp.Delivery) error) (found b
 		raw, found, err = l.Session.Channel.Get(l.Queue, false)
 		return err
 	})
+	l.redelivered = raw.Redelivered
 	if err != nil || !found {
 		return false, err
 	}
@@ -70,7 +72,7 @@ func (l *Level) get(ctx context.Context, f func([]amqp.Delivery) error) (found b
 	return true, f([]amqp.Delivery{raw})
 }
 
-func windowFor(bodySize int) int { return min(MaxBatchBytes/(bodySize+1), MaxWindow) }
+func windowFor(bodySize int) int { return min(MaxBatchBytes/(bodySize+1), maxWindow) }
 
 func (l *Level) consume(ctx context.Context, n int, f func([]amqp.Delivery) error) (failure error) {
 	tag := "ladder-" + rand.Text()
@@ -101,6 +103,7 @@ func (l *Level) consume(ctx context.Context, n int, f func([]amqp.Delivery) erro
 					return <-cancelled
 				}
 				batch, l.window, total = append(batch, raw), append(l.window, raw.DeliveryTag), total+len(raw.Body)
+				l.redelivered = raw.Redelivered
 				return nil
 			}); err != nil {
 				return errors.Join(failure, err)
@@ -148,12 +151,21 @@ func (l *Level) acknowledge() error {
 	return nil
 }
 
+// HasKept reports whether there are messages to requeue.
+func (l *Level) HasKept() bool { return len(l.kept) > 0 }
+
 // Requeue puts back the messages that were not removed, in their order. A channel with 32 pending
 // commands for a quorum queue merges and reorders further ones. So Requeue waits for its
 // acknowledgements first, and then for each window.
 func (l *Level) Requeue(ctx context.Context) error {
 	if len(l.kept) == 0 {
 		return nil
+	}
+	// Our messages would go behind any that were requeued earlier, so take those along.
+	for n := 1; l.redelivered; n = min(2*n, maxWindow) {
+		if _, err := l.Read(ctx, n, func([]amqp.Delivery) error { return nil }); err != nil {
+			return err
+		}
 	}
 	consumers := l.awaitConsumers(ctx, len(l.kept))
 	session.Linger(ctx, l.Session.Channel)

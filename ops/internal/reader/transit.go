@@ -2,6 +2,7 @@ package reader
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/await"
@@ -15,6 +16,7 @@ import (
 type Transit struct {
 	Session    *session.Session
 	Levels     []string // the lowest first
+	Initial    int      // the messages in all levels at the first call of Await
 	Unfinished bool     // the levels were still growing after maxTransitWait
 
 	lengths  []int
@@ -34,15 +36,21 @@ const (
 // Await waits until no burst is on its way to level k or below. Call it before reading each level,
 // beginning with the highest.
 func (t *Transit) Await(ctx context.Context, k int) error {
-	if t.lengths == nil {
+	switch {
+	case t.lengths == nil:
 		t.lengths, t.occupied = make([]int, k+1), make([]bool, k+1)
-	} else if !t.occupied[k+1] {
+		t.Initial = t.measureGrowth(ctx, k)
+	case t.occupied[k+1]:
+		t.measureGrowth(ctx, k)
+	default:
 		return nil
 	}
-	for t.measureGrowth(ctx, k); ; t.waited += transitInterval {
+	for {
+		began := time.Now()
 		if err := await.Sleep(ctx, transitInterval); err != nil || t.measureGrowth(ctx, k) < minBurst {
 			return err
 		}
+		t.waited += time.Since(began)
 		if t.waited >= maxTransitWait {
 			t.Unfinished = true
 			return nil
@@ -52,7 +60,10 @@ func (t *Transit) Await(ctx context.Context, k int) error {
 
 func (t *Transit) measureGrowth(ctx context.Context, highest int) (growth int) {
 	for k := 0; k <= highest && ctx.Err() == nil; k++ {
-		state, _ := broker.Count(ctx, t.Session, t.Levels[k]) // reading reports a failure
+		state, err := broker.Count(ctx, t.Session, t.Levels[k]) // reading reports other errors
+		if errors.Is(err, broker.ErrUncounted) {                // a burst can keep a level from answering
+			state.Messages = t.lengths[k] + minBurst
+		}
 		growth += max(state.Messages-t.lengths[k], 0)
 		t.lengths[k], t.occupied[k] = state.Messages, t.occupied[k] || state.Messages > 0
 	}

@@ -20,7 +20,7 @@ import (
 var harmless = []string{
 	"AwaitPause", "Backlogs", "Close", "CorrectFailed", "DropFailed", "DropParked", "Glance", "HasEntries", "HasHolding", "HasJournal",
 	"Inspect", "IsPaused", "JournalReader", "Ladder", "ListFailed", "ListParked", "NoteAction", "ParkingPolicy", "ReplayFailed",
-	"ReplayParked", "ScanFailed", "ScanParked", "Survey", "Verify",
+	"ReplayParked", "ScanFailed", "ScanParked", "Survey", "Verify", "CountStopped", "DropStopped", "ReplayStopped", "ScanStopped",
 }
 
 // callWith calls a method. Each argument is the first of values that fits, or else zero.
@@ -50,10 +50,11 @@ func TestADryOperatorChangesNothing(t *testing.T) {
 	s.fail(2)
 	s.park(2, "late")
 	require.NoError(t, s.operator.Bind(ctx, boundQueue, "late"))
+	fixture.FillStopped(t, s.ladder, s.url, 2)
 	exchanges := s.exchanges()
 	call := func(method reflect.Value, other *ops.Operator) any {
 		return callWith(method, testwait.Context(t), other, s.ladder, boundQueue, 1, 5*time.Minute, ops.ActionPause,
-			func(*ladder.Delivery) bool { return true }, func(ops.Parked) bool { return true })
+			func(*ladder.Delivery) bool { return true }, func(ops.Parked) bool { return true }, everything, func(ops.Delayed) {})
 	}
 	requireRefusal := func(name string, result any) {
 		err, _ := result.(error)
@@ -81,7 +82,7 @@ func TestADryOperatorChangesNothing(t *testing.T) {
 	}
 
 	assert.ElementsMatch(t, exchanges, s.exchanges())
-	for queue, n := range map[string]int{failedQueue: 2, s.ladder.ParkingQueue(): 2, boundQueue: 0} {
+	for queue, n := range map[string]int{failedQueue: 2, s.ladder.ParkingQueue(): 2, s.ladder.StoppedQueue(): 2, boundQueue: 0} {
 		s.waitForDepth(queue, n)
 	}
 	journal, err := s.operator.JournalReader(time.Time{}).Read(ctx)

@@ -77,8 +77,28 @@ func TestMessagesThatStayKeepTheirOrder(t *testing.T) {
 		result, err := s.operator.Realign(fixture.Unhurried(t), nil)
 		require.NoError(t, err)
 		require.Equal(t, n/5*4, result.Kept)
+		_, err = s.operator.First(3).Realign(fixture.Unhurried(t), nil) // ends among the requeued messages
+		require.NoError(t, err)
 		assert.IsIncreasing(t, s.takeNumbers(n)[:result.Kept], queueType)
 	}
+}
+
+// A message that leaves the level during a pass must not make the pass search through its copies.
+func TestScanEndsWhenOnlyCopiesAreLeft(t *testing.T) {
+	t.Parallel()
+	const n = 300
+	s, batches := newSite(t, brokertest.For(t).Broker, oneLevel), 0
+	s.putNumbered(n, func(int) bool { return true })
+	result, err := s.operator.ScanDelayed(fixture.Unhurried(t), ops.ScanConfig{Progress: func(ops.Result) {
+		batches++
+		if batches == 1 {
+			_, _, err := fixture.ChannelOn(t, s.conn).Get(s.ladder.Level(0), true)
+			require.NoError(t, err)
+		}
+	}}, func(ops.Delayed) {})
+	s.does(n-1)(result, err)
+	assert.Regexp(t, `at least \d+ of the 3\d\d messages`, result.Unseen[0])
+	assert.Equal(t, 3, batches)
 }
 
 func TestLevelsAreNotFailedQueues(t *testing.T) {

@@ -1,0 +1,200 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"iter"
+	"math"
+
+	"github.com/rabbitladder/ladder/internal/optional"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+type delayedCommands struct {
+	Scan delayedScanCommand `cmd:"" help:"Count or find waiting messages, by publishing all anew."`
+	Stop delayedStopCommand `cmd:"" help:"Take waiting messages out of the ladder, and keep them."`
+}
+
+const scanRisks = `All waiting messages are published anew, each with the rest of its delay:
+  - If the command is killed, or the broker fails or raises an alarm, up to 200
+    of them can arrive twice. One Ctrl-C is safe: wait for the command to end.
+  - If a publisher's clock was behind, its messages arrive that much early.
+  - The broker needs disk space for further copies of them.`
+
+const scanHelp = `This is a tool for incidents, and needs --management-url. It publishes all waiting messages anew, whatever the filter is. If it is
+killed or the broker fails, up to 200 can arrive twice. One Ctrl-C is safe. Messages from a publisher whose clock was behind become early. The broker needs
+disk space for the copies, and an alarm ends the command. Publishers and consumers can keep running.`
+
+// scanFlags are the flags of the commands that go through the levels.
+type scanFlags struct {
+	delayedSelection
+	Rate *float64 `help:"The most messages to publish anew in a second. Default: no limit." placeholder:"N"`
+	userIDFlag
+	noteFlag
+	Yes bool `help:"Skip the confirmation."`
+}
+
+type userIDFlag struct {
+	DropUserIDs bool `name:"drop-user-ids" help:"Let a message lose its UserId if RabbitMQ does not accept it from this command's user."`
+}
+
+// scan asks for confirmation, and calls run with an operator that has the flags applied.
+func (c *scanFlags) scan(
+	ctx context.Context, flags *ladderFlags, stdio streams, selection *delayedFilter, prompt confirmPrompt, run func(*ops.Operator, ops.ScanConfig) error,
+) error {
+	rate := replayFlags{Rate: c.Rate}
+	if err := rate.check(); err != nil {
+		return err
+	}
+	o, l, err := flags.operator()
+	if err != nil {
+		return err
+	}
+	defer o.Close()
+	prompt.action += fmt.Sprintf(" of %s%s.\n  %s", l, selection, scanRisks)
+	prompt.location = "The ladder is " + flags.brokerLocation() + "."
+	prompt.skip = c.Yes || l.StoppedQueue() == "" || flags.ManagementURL == "" // run refuses these two cases
+	prompt.summarize = func(ctx context.Context) (string, error) {
+		report, err := o.Glance(ctx)
+		if err != nil {
+			return "", err
+		}
+		waiting := 0
+		for _, level := range report.Levels {
+			waiting += int(optional.OrZero(level.Ready))
+		}
+		return "The levels have " + humanize.Count(waiting, "message") + ".", nil
+	}
+	if err := prompt.ask(ctx, flags, stdio); err != nil {
+		return err
+	}
+	o = o.With(flags.intent(selection.describeForJournal(rate.appendRate()...), c.Note)).Rate(optional.OrZero(c.Rate))
+	return withMissingLadderHint(l, run(o, ops.ScanConfig{DropUserIDs: c.DropUserIDs}))
+}
+
+// showScanProgress makes a scan show its progress, until end is called.
+func showScanProgress(out io.Writer, config *ops.ScanConfig) (end func()) {
+	show, end := startProgress(out, "scanned")
+	config.Progress = func(r ops.Result) { show(r.Done + r.Kept) }
+	return end
+}
+
+type delayedScanCommand struct {
+	All  bool `help:"List the messages even without a filter."`
+	Most *int `aliases:"limit" help:"The most messages to list. Default: 20, or all with -o json and -o csv." placeholder:"N"`
+	scanFlags
+}
+
+func (delayedScanCommand) Help() string {
+	return `Without a filter, it counts the messages for each destination. With a filter, --all or -o csv, it lists them.
+
+` + scanHelp + `
+
+Examples:
+  ladder delayed scan
+  ladder delayed scan --search order-17
+  ladder delayed scan --destination order.reminder -o csv > reminders.csv`
+}
+
+func (c *delayedScanCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	selection, err := c.filter()
+	if err != nil {
+		return err
+	}
+	limit := 20
+	if c.Most != nil {
+		limit = *c.Most
+	} else if flags.isForProgram() {
+		limit = math.MaxInt
+	}
+	if limit < 1 {
+		return fmt.Errorf("%w: --most %d: must be at least 1", errUsage, limit)
+	}
+	write := func(out io.Writer, list iter.Seq[ops.Delayed]) error {
+		return printDelayed(out, flags, list, "No waiting message matches.")
+	}
+	if !c.isSet() && !c.All && !flags.wantsCSV() {
+		limit, write = math.MaxInt, func(out io.Writer, list iter.Seq[ops.Delayed]) error { return printDelayedGroups(out, flags, list) }
+	}
+	var result ops.Result
+	found := 0
+	err = c.scan(ctx, flags, stdio, selection, confirmPrompt{action: "Look for the waiting messages", answer: "scan"}, func(o *ops.Operator, config ops.ScanConfig) error {
+		return printSpooled(stdio.out, write, func(yield func(ops.Delayed) bool) (err error) {
+			defer showScanProgress(stdio.err, &config)()
+			result, err = o.ScanDelayed(ctx, config, func(m ops.Delayed) {
+				if !selection.matches(m) {
+					return
+				}
+				found++
+				if found <= limit && !yield(m) {
+					limit = 0
+				}
+			})
+			return err
+		})
+	})
+	warnOfDroppedUserIDs(stdio.err, result)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(stdio.err, "Found %d of %s.\n", found, pluralize(result.Done+result.Kept, "waiting message"))
+	reportOmittedRows(stdio.err, max(found-limit, 0), "more message")
+	lines := result.Unseen
+	for _, failure := range selection.withSearchErrors(result).Errors {
+		lines = append(lines, failure.Error())
+	}
+	printFirstLines(stdio.err, lines)
+	selection.reportMisses(stdio.err, nil)
+	return flags.failIfIncomplete(len(lines) > len(result.Unseen))
+}
+
+type delayedStopCommand struct {
+	All bool `help:"Stop all waiting messages. Otherwise a filter is required."`
+	scanFlags
+}
+
+func (delayedStopCommand) Help() string {
+	return `Moves the selected messages to a queue of their own, and deletes nothing. "ladder stopped replay" with the same filter undoes that.
+
+` + scanHelp + `
+
+Examples:
+  ladder delayed stop --destination order.reminder --sent-since 2h --note "ticket 7"
+  ladder delayed stop --queue mailer`
+}
+
+func (c *delayedStopCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	selection, err := c.filter()
+	if err != nil {
+		return err
+	}
+	if c.isSet() == c.All {
+		return fmt.Errorf("%w: pass either a filter, such as --destination, or --all", errUsage)
+	}
+	return c.scan(ctx, flags, stdio, selection, confirmPrompt{action: "Stop the waiting messages", answer: "stop"}, func(o *ops.Operator, config ops.ScanConfig) error {
+		end := showScanProgress(stdio.err, &config)
+		result, err := o.StopDelayed(ctx, config, selection.matches)
+		end()
+		selection.reportMisses(stdio.err, err)
+		selection.reportUnmatchedIDs(stdio.err, err)
+		defer adviseAfterStop(ctx, stdio.err, o, result, err)
+		return reportResult(stdio, flags, "stopped", selection.withSearchErrors(result), err)
+	})
+}
+
+func adviseAfterStop(ctx context.Context, out io.Writer, o *ops.Operator, result ops.Result, err error) {
+	if err != nil && result.Done+result.Kept > 0 {
+		printProse(out, "The command has not finished, so matching messages may still wait. Run it again.")
+	}
+	if err != nil || result.Done == 0 {
+		return
+	}
+	advice := "See `ladder stopped list`. To undo this, run `ladder stopped replay`."
+	if total, _, _ := o.CountStopped(ctx); total > int64(result.Done) {
+		advice = fmt.Sprintf("With those of earlier stops, %d messages are stopped. Before a replay, check its filter with `ladder stopped list`.", total)
+	}
+	printProse(out, commandline.Complete(advice, o.Ladder()))
+}

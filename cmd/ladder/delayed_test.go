@@ -1,0 +1,127 @@
+package main
+
+import (
+	"bytes"
+	"io"
+	"iter"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+func TestStopWrongReminders(t *testing.T) {
+	t.Parallel()
+	flags, address := at(t)
+	flags = append(flags, "--levels=2", "--unit=1h", "--journal", "--operator=anna")
+	do := succeeding(t, flags)
+	do("declare --consumer mailer")
+	do("bind mailer reminder invoice")
+	for _, line := range []string{"reminder 2h --body order-17", "reminder 2h --body order-18", "reminder 2h --body order-19", "invoice 2h --body order-17"} {
+		do("publish " + line)
+	}
+	assert.Equal(t, "Nothing is stopped.\n", do("stopped list").out)
+	r := answering(t, func() string { return "no" }, append(flags, "delayed", "scan")...)
+	assert.Equal(t, exitUsage, r.code)
+	assert.Regexp(t, `(?s)killed.*clock.*disk.*The levels have 4 messages`, r.err)
+
+	r = do("delayed scan --yes")
+	assert.Regexp(t, `\nreminder +3 .*\ninvoice +1 `, r.out)
+	assert.Contains(t, r.err, "fell due")
+	assert.Equal(t, []string{"reminder", "invoice"}, csvColumn(t, do("delayed scan --yes --search ORDER-17 -o csv"), "destination"))
+	assert.Contains(t, do("delayed stop --yes --destination reminder --sent-since 2h --rate 100 --note ticket").out, "stopped 3, kept 1\n")
+	assert.Contains(t, do("delayed stop --yes --all").err, "earlier stops, 4 messages")
+	do("stopped replay --destination invoice")
+	assert.Len(t, decoded[delayedJSON](t, do("stopped list -o json")), 3)
+	assert.Contains(t, do("stopped list --destination remindr").err, `Did you mean "reminder"?`)
+	assert.Regexp(t, `(?s)order-18.*stopped by anna +ticket`, do("stopped show --search order-18").out)
+
+	assert.Equal(t, "dropped 1, kept 2\n", do("stopped drop --search order-18 --note wrong --yes").out)
+	assert.Equal(t, "replayed 1, kept 1\n", do("stopped replay --search order-19 --now --to invoice").out)
+	assert.Equal(t, "replayed 1, kept 0\n", do("stopped replay").out)
+	fixture.WaitForCount(t, address, "ladder.2x1h.level-01", 2)
+	fixture.WaitForCount(t, address, "mailer", 1)
+	assert.Regexp(t, `(?s)anna\|scan\|\|4\|.*anna\|stop\|\|3\|all messages for destination "reminder" sent since .*, at most 100 a second\|ticket`,
+		strings.Join(actionsOf(t, do("actions -o json")), "\n"))
+}
+
+func TestDelayedCommandsRefuseBadInput(t *testing.T) {
+	t.Parallel()
+	for line, says := range map[string]string{
+		"delayed stop --yes":                               "or --all",
+		"delayed stop --yes --all --queue a":               "or --all",
+		"delayed stop --yes --destination=":                `--destination "": must not be empty`,
+		"delayed stop --yes --queue a --queue b":           "only once",
+		"delayed stop --yes --sent-since someday":          `--sent-since "someday"`,
+		"delayed scan --yes --rate 0":                      "must be positive",
+		"delayed scan --yes --most 0":                      "at least 1",
+		"delayed scan --management-url=":                   "management",
+		"delayed scan --format celery":                     "other programs",
+		"delayed scan --management-url http://127.0.0.1:1": "pass --yes",
+		"stopped list --format celery":                     "another library",
+		"stopped replay --to a.#":                          "a.#",
+		"failed list ladder.25x1s.level-06":                "delayed scan",
+	} {
+		r := command(t, strings.Fields(line)...)
+		assert.Equal(t, exitUsage, r.code, line)
+		assert.Contains(t, r.err, says, line)
+	}
+}
+
+func TestDelayedFilter(t *testing.T) {
+	t.Parallel()
+	m := ops.Delayed{Destination: "paid", Queue: "mailer", Sent: time.Now().Add(-time.Hour), NotBefore: time.Now().Add(time.Hour)}
+	twoHours := []string{"2h"}
+	for want, selections := range map[bool][]delayedSelection{
+		true:  {{SentSince: twoHours}, {DueUntil: twoHours}, {Destination: []string{"paid"}, Queue: []string{"mailer"}}},
+		false: {{SentUntil: twoHours}, {DueSince: twoHours}, {Exchange: []string{"paid"}}, {Queue: []string{"mailer"}, Except: []string{"paid"}}},
+	} {
+		for _, selection := range selections {
+			f, err := selection.filter()
+			require.NoError(t, err)
+			assert.Equal(t, want, f.matches(m), f)
+			assert.False(t, f.matches(ops.Delayed{}), "a message without times and names: %s", f)
+		}
+	}
+}
+
+func TestSpooledListIsPrintedAfterReading(t *testing.T) {
+	t.Parallel()
+	var out bytes.Buffer
+	parts := []string{"a", strings.Repeat("b", 2*listBufferSize), "c"}
+	require.NoError(t, printSpooled(&out, func(w io.Writer, list iter.Seq[string]) (err error) {
+		for part := range list {
+			_, err = io.WriteString(unescaped(w), part)
+		}
+		return err
+	}, func(yield func(string) bool) error {
+		slices.Values(parts)(yield)
+		assert.Zero(t, out.Len())
+		return nil
+	}))
+	assert.Zero(t, strings.Compare(strings.Join(parts, ""), out.String()))
+}
+
+func TestCommandsWithoutAFilterPassADeliveryLimit(t *testing.T) {
+	t.Parallel()
+	flags, address := at(t)
+	uri, err := amqp.ParseURI(address)
+	require.NoError(t, err)
+	policy := brokertest.Policy{Pattern: ".*", ApplyTo: "queues", Definition: map[string]any{"delivery-limit": 3}}
+	require.NoError(t, brokertest.For(t).Broker.SetPolicy(t.Context(), uri.Vhost, "guard", policy))
+	do, ch := succeeding(t, flags), channel(t, address)
+	do("declare --consumer mailer")
+	for _, line := range []string{"failed replay mailer", "failed drop mailer --yes --note test"} {
+		require.NoError(t, ch.PublishWithContext(t.Context(), "", "mailer.failed", false, false, amqp.Publishing{Headers: amqp.Table{"ladder-failure-queue": "mailer"}}))
+		fixture.WaitForCount(t, address, "mailer.failed", 1)
+		assert.Contains(t, do(line).out, "ed 1, kept 0")
+	}
+}

@@ -1,0 +1,140 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"iter"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/rabbitladder/ladder/internal/optional"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+type stoppedCommands struct {
+	List   stoppedListCommand   `cmd:"" help:"List stopped messages. They stay stopped."`
+	Show   stoppedShowCommand   `cmd:"" help:"Show one stopped message in full. It stays stopped."`
+	Replay stoppedReplayCommand `cmd:"" help:"Send stopped messages on, with the rest of their delay."`
+	Drop   stoppedDropCommand   `cmd:"" help:"Delete stopped messages."`
+}
+
+type stoppedListCommand struct {
+	delayedSelection
+	mostFlag
+}
+
+func (c *stoppedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
+	selection, err := c.filter()
+	if err != nil {
+		return err
+	}
+	emptyText := "Nothing is stopped."
+	if c.isSet() {
+		emptyText = "No stopped message matches."
+	}
+	err = queueList[ops.Delayed]{
+		listFlags: listFlags{mostFlag: c.mostFlag}, isFiltered: c.isSet(),
+		matches: func(_ filter, m ops.Delayed) bool { return selection.matches(m) },
+		scan:    func(o *ops.Operator, f func(ops.Delayed) bool) (ops.Scan, error) { return o.ScanStopped(ctx, f) },
+		print: func(out io.Writer, list iter.Seq[ops.Delayed]) error {
+			return printDelayed(out, flags, list, emptyText)
+		},
+		summarize: func(*ops.Operator) error { return nil },
+	}.runWith(selection.filter, flags, parsed, stdio)
+	selection.reportMisses(stdio.err, err)
+	return err
+}
+
+type stoppedShowCommand struct {
+	idArgument
+	delayedSelection
+}
+
+func (c *stoppedShowCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	selection, err := c.filter()
+	if err != nil {
+		return err
+	}
+	what := "stopped message" + selection.describeOwn()
+	return c.showFirst(ctx, flags, stdio, what, selection.filter, c.isSet(), func(o *ops.Operator, _ filter, yield func(shownMessage) bool) (ops.Scan, error) {
+		return o.ScanStopped(ctx, func(m ops.Delayed) bool {
+			return !c.matchesID(m.MessageID) || !selection.matches(m) || yield(newShownStopped(m))
+		})
+	})
+}
+
+type stoppedReplayCommand struct {
+	Now bool    `help:"Make them due at once."`
+	To  *string `help:"Send all of them to this destination instead of the original one." placeholder:"DESTINATION"`
+	delayedSelection
+	replayFlags
+	userIDFlag
+}
+
+func (stoppedReplayCommand) Help() string {
+	return `Each message keeps its attempt and its age. If its time has passed, it is delivered at once. The command needs --management-url to
+compare this machine's clock with the broker's, unless you pass --now. In all other respects, it works like "ladder parking replay".
+
+Examples:
+  ladder stopped replay
+  ladder stopped replay --queue mailer --now --rate 50
+  ladder stopped replay --destination order.remindr --to order.reminder`
+}
+
+func (c *stoppedReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	selection, err := c.filter()
+	if err := cmp.Or(err, c.check(), checkNotBlank("to", c.To)); err != nil {
+		return err
+	}
+	o, _, err := flags.operator()
+	if err != nil {
+		return err
+	}
+	defer o.Close()
+	var details []string
+	if c.Now {
+		details = append(details, "due at once")
+	}
+	if c.To != nil {
+		details = append(details, fmt.Sprintf("to destination %q", *c.To))
+	}
+	var choose func(ops.Delayed) bool
+	if c.isSet() {
+		choose = selection.matches
+	}
+	o, verb := c.apply(o.With(flags.intent(selection.describeForJournal(c.appendRate(details...)...), c.Note)), stdio)
+	show, end := startProgress(stdio.err, verb)
+	result, err := o.ReplayStopped(ctx, ops.ReplayStoppedConfig{
+		Now: c.Now, To: optional.OrZero(c.To), DropUserIDs: c.DropUserIDs, Progress: func(r ops.Result) { show(r.Done) },
+	}, choose)
+	end()
+	selection.reportMisses(stdio.err, err)
+	return reportSelected(stdio, flags, verb, selection.filter, result, err)
+}
+
+type stoppedDropCommand struct {
+	delayedSelection
+	dropFlags
+}
+
+func (c *stoppedDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	selection, err := c.filter()
+	if err != nil {
+		return err
+	}
+	o, l, err := flags.operator(logTo(stdio.err))
+	if err != nil {
+		return err
+	}
+	defer o.Close()
+	what := fmt.Sprintf("Delete all stopped messages of %s%s", l, selection)
+	o = o.With(flags.intent(selection.describeForJournal(), c.Note))
+	err = confirmAndDrop(ctx, flags, stdio, c.dropFlags, what, "stopped", selection.filter, !c.isSet(), selection.matches, o,
+		func(ctx context.Context, o *ops.Operator, reason string, choose func(ops.Delayed) bool) (ops.Result, error) {
+			return o.DropStopped(ctx, reason, choose)
+		})
+	selection.reportMisses(stdio.err, err)
+	return err
+}

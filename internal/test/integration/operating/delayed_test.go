@@ -1,0 +1,335 @@
+package operating_test
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"runtime/debug"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/middleware"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+func everything(ops.Delayed) bool { return true }
+
+// scanDelayed returns the waiting messages by their IDs, and checks that each was seen once.
+func (s *site) scanDelayed() map[string]ops.Delayed {
+	s.Helper()
+	seen := map[string]ops.Delayed{}
+	result, err := s.operator.ScanDelayed(fixture.Unhurried(s), ops.ScanConfig{}, func(m ops.Delayed) { seen[m.MessageID] = m })
+	require.NoError(s, err)
+	require.Len(s, seen, result.Done+result.Kept)
+	return seen
+}
+
+func (s *site) stopped() map[string]ops.Delayed {
+	s.Helper()
+	seen := map[string]ops.Delayed{}
+	_, err := s.operator.ScanStopped(fixture.Unhurried(s), func(m ops.Delayed) bool { seen[m.MessageID] = m; return true })
+	require.NoError(s, err)
+	return seen
+}
+
+// does returns a function which checks that an operation has handled n messages without an error.
+func (s *site) does(n int) func(ops.Result, error) {
+	return func(result ops.Result, err error) {
+		s.Helper()
+		require.NoError(s, errors.Join(append(result.Errors, err)...))
+		require.Equal(s, n, result.Done)
+	}
+}
+
+func TestStopAndUndo(t *testing.T) {
+	t.Parallel()
+	for name, config := range map[string]ladder.Config{"quorum": fixture.Slow(), "classic": fixture.Slow(classic)} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, ctx := newSite(t, brokertest.For(t).Broker, config), fixture.Unhurried(t)
+			o := s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(s.user(ops.OperatorPermissions(s.ladder))) })
+			assert.Empty(t, s.stopped())
+			due := s.fill(500, 20*time.Minute, 2*time.Hour)
+			before := s.scanDelayed()
+			require.Len(t, before, len(due))
+			for id, m := range before {
+				require.Equal(t, amqp.Table{ladder.HeaderNotBefore: due[id].UnixMilli()}, m.Message.Headers)
+			}
+
+			result, err := o.StopDelayed(ctx, ops.ScanConfig{}, func(m ops.Delayed) bool {
+				clear(m.Message.Headers) // it is only a copy
+				return strings.HasSuffix(m.MessageID, "7")
+			})
+			s.does(50)(result, err)
+			assert.Equal(t, 450, result.Kept)
+			assert.Equal(t, before["m17"], s.stopped()["m17"])
+			s.does(1)(o.DropStopped(ctx, "test", ops.Filter{Text: "m497"}.Delayed))
+			s.does(49)(o.DryRun().ReplayStopped(ctx, ops.ReplayStoppedConfig{Now: true}, nil))
+			s.do(func(ch *amqp.Channel) error { return s.ladder.Unbind(ctx, ch, boundQueue, boundDestination) }) // none is due yet
+			s.does(49)(o.ReplayStopped(ctx, ops.ReplayStoppedConfig{}, nil))
+
+			delete(before, "m497")
+			assert.Equal(t, before, s.scanDelayed(), brokertest.LostOrEarly)
+			assert.Empty(t, s.stopped())
+			assert.Empty(t, s.take(s.ladder.ParkingQueue()), brokertest.LostOrEarly)
+		})
+	}
+}
+
+// The keys send these messages to a higher level than their due times need, so the copies land in
+// a level that the scan has yet to read. From RabbitMQ 4.3 on, copies also overtake by priority.
+func TestScanOfTheLevelsSeesEachMessageOnce(t *testing.T) {
+	t.Parallel()
+	const n = 450
+	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 2, Unit: time.Hour})
+	s.putThrough(s.ladder.Level(1), "1.1."+boundDestination, n, func(i int) amqp.Publishing {
+		due := time.Now().Add(time.Duration(30+i%2*60) * time.Minute)
+		return amqp.Publishing{MessageId: strconv.Itoa(i), Priority: []uint8{0, 1, 9}[i%3], Headers: amqp.Table{ladder.HeaderNotBefore: due.UnixMilli()}}
+	})
+	assert.Len(t, s.scanDelayed(), n)
+	s.waitForDepth(s.ladder.Level(0), n/2)
+	s.waitForDepth(s.ladder.Level(1), n/2)
+}
+
+// A burst is in no level while the dead-letter worker passes it on. The burst expires behind a
+// message that blocks the upper level until just before the scan begins.
+func TestFaultScanWaitsForABurstBetweenLevels(t *testing.T) {
+	const n = 30_000
+	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 2, Unit: time.Hour})
+	due := amqp.Table{ladder.HeaderNotBefore: time.Now().Add(50 * time.Minute).UnixMilli()}
+	s.publish(s.ladder.Level(1), "1.1."+boundDestination, amqp.Publishing{})
+	s.putThrough(s.ladder.Level(1), "1.1."+boundDestination, n, func(int) amqp.Publishing { return amqp.Publishing{Headers: due, Expiration: "1"} })
+	_, _, err := fixture.ChannelOn(t, s.conn).Get(s.ladder.Level(1), true)
+	require.NoError(t, err)
+	result, err := s.operator.StopDelayed(fixture.Unhurried(t), ops.ScanConfig{}, everything)
+	require.NoError(t, err)
+	if result.Done != n {
+		assert.ErrorContains(t, errors.Join(result.Errors...), "changing levels")
+	}
+}
+
+func TestStoppedRetryKeepsItsHistory(t *testing.T) {
+	t.Parallel()
+	for _, queue := range []string{"mailer", "a name with * and #"} {
+		t.Run(queue, func(t *testing.T) {
+			t.Parallel()
+			s, ctx := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 5, Unit: 10 * time.Minute, Journal: true}), fixture.Unhurried(t)
+			brokertest.UseLevels(t, s.url)
+			got := make(chan *ladder.Delivery, 2)
+			fixture.Start(t, s.ladder, ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: queue, Retry: ladder.FixedSteps{2 * time.Hour}},
+				middleware.AwaitDue(func(_ context.Context, d *ladder.Delivery) error {
+					got <- d
+					if d.Attempt == 1 {
+						return errors.New("a bug")
+					}
+					return nil
+				}))
+			s.do(func(ch *amqp.Channel) error { return ch.QueueBind(queue, "paid", "amq.topic", false, nil) })
+			s.publish("amq.topic", "paid", amqp.Publishing{MessageId: "17", Expiration: "36000000", Headers: amqp.Table{"shop": "a"}})
+			first, journal := fixture.Receive(t, got), s.operator.JournalReader(time.Time{})
+			listed := func(n int) {
+				awaitJournal(t, journal, func(c *assert.CollectT, j *ops.Journal) { assert.Len(c, retriesIn(j), n) })
+			}
+			listed(1)
+
+			for _, now := range []bool{false, true} {
+				s.does(1)(s.operator.StopDelayed(ctx, ops.ScanConfig{}, func(m ops.Delayed) bool {
+					return m.Queue == queue && m.Destination == "paid" && m.Attempt == 2
+				}))
+				listed(0)
+				s.does(1)(s.operator.ReplayStopped(ctx, ops.ReplayStoppedConfig{Now: now}, nil))
+				if !now {
+					s.scanDelayed()
+					listed(1)
+				}
+			}
+			d := fixture.Receive(t, got)
+			assert.Equal(t, []any{2, "amq.topic", "paid", "a", "a bug"}, []any{d.Attempt, d.Exchange, d.RoutingKey, d.Headers["shop"], d.Failure.Reason})
+			assert.Equal(t, []time.Time{first.FirstDue, first.Expires}, []time.Time{d.FirstDue, d.Expires})
+			j := awaitJournal(t, journal, func(c *assert.CollectT, j *ops.Journal) {
+				assert.Equal(c, []ops.NoteKind{"retried", "stopped", "replayed", "stopped", "replayed", "succeeded"}, storyOf(j, "17"))
+			})
+			assert.Empty(t, retriesIn(j))
+		})
+	}
+}
+
+func TestStoppedDeferredMessageStaysDeferred(t *testing.T) {
+	t.Parallel()
+	const queue = "a name with * and #" // only a binding tells whose hash the message has
+	s, ctx := newSite(t, brokertest.For(t).Broker, oneLevel), fixture.Unhurried(t)
+	s.declareConsumers(queue)
+	headers := amqp.Table{"ladder-deferred": true, ladder.HeaderDestination: "hook", ladder.HeaderNotBefore: time.Now().UnixMilli()}
+	s.publishIn(time.Hour, s.ladder.RetryDestination(queue), amqp.Publishing{Headers: headers})
+	s.does(1)(s.operator.StopDelayed(ctx, ops.ScanConfig{}, func(m ops.Delayed) bool { return m.Queue == queue }))
+	s.does(1)(s.operator.ReplayStopped(ctx, ops.ReplayStoppedConfig{Now: true}, nil))
+	s.waitForDepth(queue, 1)
+	assert.Equal(t, headers, s.take(queue)[0].Headers)
+}
+
+func TestStoppedMessagesForAnExchangeMoveAndKeepTheirKeys(t *testing.T) {
+	t.Parallel()
+	from, ctx := newSalesSite(t, 3), fixture.Unhurried(t)
+	to := from.beside(fixture.Slow(fixture.Named("next")))
+	to.declare()
+	to.connectSales()
+	from.putSales(from.salesRoute(40*time.Minute), 39*time.Minute, salesKeys...)
+	does := from.does(len(salesKeys))
+	does(from.operator.StopDelayed(ctx, ops.ScanConfig{}, func(m ops.Delayed) bool {
+		return m.ToExchange == salesExchange && m.MessageID == "key="+m.Destination
+	}))
+	before := from.stopped()
+	does(from.newOperator(withoutAPI).Move(ctx, to.operator, nil))
+	assert.Equal(t, before, to.stopped())
+	assert.Empty(t, from.stopped())
+	does(to.operator.ReplayStopped(ctx, ops.ReplayStoppedConfig{Now: true}, nil))
+	to.takeSales()
+}
+
+func TestStopOfAMessageWithoutADueTime(t *testing.T) {
+	t.Parallel()
+	s, began := newSite(t, brokertest.For(t).Broker, oneLevel), time.Now()
+	s.putNumbered(1, func(int) bool { return false })
+	assert.Zero(t, s.scanDelayed()["0"].NotBefore)
+	s.does(1)(s.operator.StopDelayed(fixture.Unhurried(t), ops.ScanConfig{}, everything))
+	assert.WithinRange(t, s.stopped()["0"].NotBefore, began.Add(time.Hour), time.Now().Add(time.Hour))
+}
+
+func TestNoUserIDIsDroppedWithoutConsent(t *testing.T) {
+	t.Parallel()
+	s, ctx := newSite(t, brokertest.For(t).Broker, oneLevel), fixture.Unhurried(t)
+	o := s.putFromAnotherUser()
+	_, err := o.StopDelayed(ctx, ops.ScanConfig{}, everything)
+	require.ErrorIs(t, err, ops.ErrUserID)
+	s.does(1)(s.operator.StopDelayed(ctx, ops.ScanConfig{}, everything))
+	result, err := o.ReplayStopped(ctx, ops.ReplayStoppedConfig{}, nil)
+	require.NoError(t, err)
+	require.ErrorIs(t, errors.Join(result.Errors...), ops.ErrUserID)
+	s.does(1)(s.operator.ReplayStopped(ctx, ops.ReplayStoppedConfig{}, nil))
+	result, err = o.ScanDelayed(ctx, ops.ScanConfig{DropUserIDs: true}, func(ops.Delayed) {})
+	require.NoError(t, err)
+	assert.Equal(t, 1, result.DroppedUserIDs)
+}
+
+func TestSecondReaderFailsAScan(t *testing.T) {
+	t.Parallel()
+	s, reader := withAnotherReader(t, ladder.Quorum)
+	fails := func() {
+		result, err := s.operator.StopDelayed(fixture.Unhurried(t), ops.ScanConfig{}, everything)
+		require.ErrorIs(t, err, ops.ErrOtherReader)
+		assert.Zero(t, result.Done)
+	}
+	fails()
+	require.NoError(t, reader.Close())
+	s.does(2)(s.operator.Realign(fixture.Unhurried(t), func(ops.Result) { fails() }))
+}
+
+func TestSlowScanKeepsNoMessageWhileItWaits(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, oneLevel)
+	s.putNumbered(3, func(int) bool { return true })
+	ctx, cancel := context.WithCancel(fixture.Unhurried(t))
+	defer cancel()
+	result, err := s.operator.Rate(0.001).ScanDelayed(ctx, ops.ScanConfig{Progress: func(ops.Result) {
+		s.waitForDepth(s.ladder.Level(0), 3)
+		time.AfterFunc(200*time.Millisecond, cancel)
+	}}, func(ops.Delayed) {})
+	require.ErrorIs(t, err, context.Canceled)
+	assert.Equal(t, 1, result.Done)
+}
+
+func TestStopEndsAtAFullQueue(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 1, Unit: time.Hour, QueueType: ladder.Classic})
+	s.putNumbered(5, func(int) bool { return true })
+	setPolicy("queues", "stopped$", false, map[string]any{"max-length": 2})(s)
+	_, err := s.operator.StopDelayed(fixture.Unhurried(t), ops.ScanConfig{}, everything)
+	require.ErrorContains(t, err, s.ladder.StoppedQueue()+" is full")
+	assert.Len(t, s.stopped(), 2)
+	s.waitForDepth(s.ladder.Level(0), 3)
+}
+
+func TestStopsThatCannotBe(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, oneLevel)
+	s.putNumbered(1, func(int) bool { return true })
+	setPolicy("queues", "stopped$", false, map[string]any{"message-ttl": 1000})(s)
+	for says, o := range map[string]*ops.Operator{
+		"management URL": s.newOperator(withoutAPI), "other programs": s.operator.For(ladder.NServiceBusV2()),
+		"DryRun": s.operator.DryRun(), "rate -1": s.operator.Rate(-1), "First": s.operator.First(1), "policy harm": s.operator,
+	} {
+		_, err := o.StopDelayed(fixture.Unhurried(t), ops.ScanConfig{}, everything)
+		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
+		require.ErrorContains(t, err, says)
+	}
+	s.waitForDepth(s.ladder.Level(0), 1)
+}
+
+// This test does not run in parallel with tests that would notice the alarm.
+func TestFaultAlarmEndsAScan(t *testing.T) {
+	const n = 300
+	broker := brokertest.Controlled(t)
+	s := newSite(t, broker, oneLevel)
+	s.putNumbered(n, func(int) bool { return true })
+	var end func()
+	for range 2 { // the second scan does not begin
+		_, err := s.operator.Rate(10).ScanDelayed(fixture.Unhurried(t), ops.ScanConfig{}, func(ops.Delayed) {
+			if end == nil {
+				end = fixture.Change(t, broker, []string{"set_disk_free_limit", "1000000000000000"}, []string{"set_disk_free_limit", "1000000"})
+			}
+		})
+		require.ErrorIs(t, err, ladder.ErrBlocked)
+		require.ErrorContains(t, err, "disk")
+	}
+	end()
+	seen := map[string]bool{}
+	for _, d := range s.take(s.ladder.Level(0)) {
+		seen[d.MessageId] = true
+	}
+	assert.Len(t, seen, n, brokertest.LostOrEarly)
+}
+
+// BenchmarkScanDelayed compares a search with Realign, in the order scan, realign, realign, scan.
+// The memory is all that the process has from the system. docs/reference/command.md has the result.
+func BenchmarkScanDelayed(b *testing.B) {
+	for _, messages := range []int{100_000, 1_000_000} {
+		b.Run(strconv.Itoa(messages), func(b *testing.B) {
+			s := newSite(b, brokertest.For(b).Broker, ladder.Config{Levels: 20})
+			for first := 0; first < messages; first += 2000 {
+				s.fillFrom(first, 2000, 2*time.Hour, 20*time.Hour)
+			}
+			debug.FreeOSMemory()
+			var peak uint64
+			measure := func(ops.Result) {
+				var m runtime.MemStats
+				runtime.ReadMemStats(&m)
+				peak = max(peak, m.Sys-m.HeapReleased)
+			}
+			seconds := map[bool]float64{}
+			for b.Loop() {
+				for _, scans := range []bool{true, false, false, true} {
+					began := time.Now()
+					if scans {
+						search := func(m ops.Delayed) { ops.Filter{Text: "order-17"}.Delayed(m) }
+						s.does(messages)(s.operator.ScanDelayed(b.Context(), ops.ScanConfig{Progress: measure}, search))
+					} else {
+						s.does(messages)(s.operator.Realign(b.Context(), measure))
+					}
+					seconds[scans] += time.Since(began).Seconds()
+				}
+			}
+			b.ReportMetric(float64(2*b.N*messages)/seconds[true], "scanned/s")
+			b.ReportMetric(seconds[false]/seconds[true], "ratio")
+			b.ReportMetric(float64(peak)/1e6, "peak-MB")
+		})
+	}
+}

@@ -1,0 +1,60 @@
+package reader
+
+import (
+	"context"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/wire"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+)
+
+// A Cursor knows how far a level must be read to get all "old" messages, which it had at the start.
+// Normally these come first, so it is enough to count them.
+//
+// In a quorum queue of RabbitMQ 4.3, the reader's own copies and new messages overtake old ones with
+// a lower priority. At any sign of that, the cursor goes on until only copies are left. It reads at
+// most twice the initial length, not counting copies, so that publishers cannot keep it busy.
+type Cursor struct {
+	*Level
+	Mark        string // the wire.HeaderPass of the copies that are made from this level
+	Limit       int    // the most messages to read; 0 means all
+	CanOvertake bool
+	Copies      int // unread copies that have come back to this level; the caller adds them
+
+	began     time.Time
+	read      int
+	overtaken bool
+}
+
+// Next returns how many messages to read next, or 0 at the end.
+func (c *Cursor) Next(ctx context.Context) int {
+	if c.read == 0 {
+		c.began = time.Now()
+	}
+	n := max(c.Length, 1) - c.read
+	if c.overtaken {
+		n = maxWindow
+		if state, err := broker.Count(ctx, c.Session, c.Queue); c.read >= 2*c.Length || err == nil && state.Messages <= c.Copies {
+			return 0
+		}
+	}
+	if c.Limit > 0 {
+		n = min(n, c.Limit-c.read)
+	}
+	return n
+}
+
+// Admit counts a message. It returns false for a copy that must stay unacknowledged, so that the
+// messages behind it can be read.
+func (c *Cursor) Admit(raw *amqp.Delivery) bool {
+	if c.CanOvertake && raw.Headers[wire.HeaderPass] == c.Mark {
+		c.Copies--
+		c.overtaken = true
+		return false
+	}
+	c.read++
+	c.overtaken = c.overtaken || c.CanOvertake && (raw.Priority > 0 || raw.Timestamp.After(c.began) && raw.Timestamp.Before(time.Now()))
+	return true
+}

@@ -1,0 +1,184 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/internal/wire"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
+)
+
+// A ScanConfig configures [Operator.ScanDelayed] and [Operator.StopDelayed].
+type ScanConfig struct {
+	// DropUserIDs allows a message to lose its UserId; see [ErrUserID]. Defaults to false.
+	DropUserIDs bool
+	// Progress is called after each batch. Defaults to none.
+	Progress func(Result)
+}
+
+// ErrUserID means that a message was not republished, because it would have lost its UserId.
+// RabbitMQ accepts another user's name there only from a user with the tag impersonator.
+var ErrUserID = errors.New("ladder: a message would lose its UserId")
+
+// ErrOtherReader means that a scan has ended, because another client is reading the levels.
+var ErrOtherReader = errors.New("ladder: another client is reading the levels, so messages would be missed")
+
+// ScanDelayed calls f once with each message that waits in the levels, in no particular order. It
+// is a tool for incidents. A program that must look up or cancel its messages needs timers.
+//
+// A level cannot be read without disturbing it, so ScanDelayed publishes each message anew, like
+// [Operator.Realign]. It has the same requirements, and these risks:
+//   - If the process is killed, or the broker does not confirm in time, up to 200 messages can be
+//     duplicated. Call Realign afterwards. When ctx ends, the scan has ten seconds to end cleanly.
+//   - If a publisher's clock was behind, its messages become early by the difference.
+//   - The broker stores each message again before it frees the old copy. An alarm ends the scan
+//     with [ladder.ErrBlocked].
+//
+// Publishers and consumers can keep running, and [Operator.Rate] limits the load. f must be quick,
+// because the messages of a batch cannot fall due while it runs. The scan also ends at [ErrUserID]
+// and [ErrOtherReader]. Result.Done counts the republished messages, and Result.Unseen says which
+// messages the scan could not see.
+//
+// Result.Kept and Result.Errors have the messages that cannot be republished. They are put back when
+// their level has been read. f can get them twice, and does not get those with invalid routing keys.
+func (o *Operator) ScanDelayed(ctx context.Context, config ScanConfig, f func(Delayed)) (Result, error) {
+	if f == nil {
+		return Result{}, fmt.Errorf("%w: the function for the messages is nil", ladder.ErrInvalidConfig)
+	}
+	return o.scanLevels(ctx, &levelScan{ScanConfig: config, action: ActionScan, choose: func(m Delayed) bool { f(m); return false }})
+}
+
+// StopDelayed is a [Operator.ScanDelayed] that moves the messages for which choose returns true to
+// [ladder.Ladder.StoppedQueue]. It declares that queue, and fails if a policy would delete messages
+// there. The messages stay in it until [Operator.ReplayStopped] or [Operator.DropStopped].
+// Result.Done counts the stopped messages, and Result.Kept all others.
+//
+// A stopped message without a valid due time gets the latest time at which it could have been due.
+func (o *Operator) StopDelayed(ctx context.Context, config ScanConfig, choose func(Delayed) bool) (Result, error) {
+	if choose == nil {
+		return Result{}, fmt.Errorf("%w: choose is nil: it must select the messages to stop", ladder.ErrInvalidConfig)
+	}
+	return o.scanLevels(ctx, &levelScan{ScanConfig: config, action: ActionStop, choose: choose})
+}
+
+// A levelScan has what a scan adds to a pass through the levels.
+type levelScan struct {
+	ScanConfig
+	action   ActionKind
+	choose   func(Delayed) (stop bool)
+	operator *Operator
+	routes   *snapshot.Resolver
+}
+
+func (o *Operator) scanLevels(ctx context.Context, scan *levelScan) (result Result, err error) {
+	if err := o.checkRate(); err != nil {
+		return result, err
+	}
+	if o.maxMessages > 0 || o.shouldStop != nil {
+		return result, fmt.Errorf("%w: First and Until: a scan of the levels reads all messages", ladder.ErrInvalidConfig)
+	}
+	o, end := o.beginAction(ctx, scan.action, "")
+	defer func() { end(result.Done, err) }()
+	r, err := o.newPass(ctx, scan.Progress)
+	if err != nil {
+		return result, err
+	}
+	if scan.routes, err = snapshot.NewResolver(ctx, &o.client); err != nil {
+		return result, err
+	}
+	r.scan, r.limiter.Rate, scan.operator = scan, o.replayRate, o
+	err = o.untilAlarm(ctx, func(ctx context.Context) error {
+		return r.run(ctx, func(s *session.Session) error {
+			if scan.action == ActionStop {
+				if err := o.declareStopped(ctx); err != nil {
+					return err
+				}
+			}
+			o.recorder.recordBeginning()
+			return r.republishLevels(ctx, s)
+		})
+	})
+	if err == nil {
+		r.result.Unseen = append(r.result.Unseen, o.unseenByScan(ctx)...)
+	}
+	return r.result, err
+}
+
+// judge shows a message to the caller. If the caller stops it, judge redirects m.
+func (c *levelScan) judge(m *waitingMessage) {
+	m.KeepUserID = !c.DropUserIDs
+	shown := c.operator.newDelayed(c.routes, m.Destination, m.parsed)
+	if !m.hasDueTime {
+		shown.NotBefore = time.Time{}
+	}
+	if c.choose(shown) {
+		m.Target, m.shown = wire.ToStopped, &shown
+	}
+}
+
+// record counts a message whose copy the broker has confirmed.
+func (c *levelScan) record(m *waitingMessage, result *Result) {
+	if c.action == ActionStop && m.Target != wire.ToStopped {
+		result.Kept++
+		result.countLostUserID(&m.Republished)
+		return
+	}
+	result.addDone(&m.Republished)
+	if m.Target == wire.ToStopped {
+		note, due := c.operator.newStoppedNote(m.shown)
+		note.Again, note.Due = due != 0, due
+		c.operator.recorder.recordMessage(note)
+	}
+}
+
+// untilAlarm calls f with a context that ends when the broker raises an alarm.
+func (o *Operator) untilAlarm(ctx context.Context, f func(context.Context) error) error {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	check := func() {
+		// If the request fails, an alarm still ends the scan when a publish times out.
+		if alarms, _ := o.client.Management.Alarms(ctx); len(alarms) > 0 {
+			cancel(fmt.Errorf("%w: node %s has a %s alarm", ladder.ErrBlocked, alarms[0].Node, alarms[0].Resource))
+		}
+	}
+	check()
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	watching.Go(func() {
+		for await.Sleep(ctx, time.Second) == nil {
+			check()
+		}
+	})
+	err := f(ctx)
+	if cause := context.Cause(ctx); err != nil && cause != nil && !errors.Is(err, cause) {
+		return fmt.Errorf("%w: %w", cause, err)
+	}
+	return err
+}
+
+func (o *Operator) unseenByScan(ctx context.Context) []string {
+	unseen := []string{"not seen: any messages that fell due before the scan reached them, or were sent while it ran"}
+	report, err := o.Survey(ctx)
+	if err != nil {
+		return append(unseen, "not seen: any messages that are stuck or in holding queues, which could not be counted: "+err.Error())
+	}
+	if held, known := report.Held(); held > 0 {
+		unseen = append(unseen, "not seen: "+humanize.Count(int(held), "message")+" in holding queues")
+	} else if !known {
+		unseen = append(unseen, "not seen: any messages in holding queues")
+	}
+	if report.Stuck > 0 {
+		unseen = append(unseen, "not seen: "+humanize.Count(int(report.Stuck), "stuck message"))
+	}
+	return unseen
+}
