@@ -16,18 +16,19 @@ const recovery = 20 * time.Second
 type account struct {
 	*scenario
 
-	mu         sync.Mutex
-	began      time.Time
-	records    map[string]*record // by MessageId
-	repeated   []message          // the further messages of a rolling restart
-	watched    []*record          // the messages for the bystander, which are not in the scenario
-	brokerBack time.Time          // when the broker's last restart ended
-	faults     []span
-	pauses     []span
-	heldKeys   map[heldKey]bool
-	stops      int // of replicas
-	history    []note
-	violations []violation
+	mu          sync.Mutex
+	began       time.Time
+	records     map[string]*record // by MessageId
+	repeated    []message          // the further messages of a rolling restart
+	watched     []*record          // the messages for the bystander, which are not in the scenario
+	brokerBack  time.Time          // when the broker's last restart ended
+	faults      []span
+	pauses      []span
+	heldKeys    map[heldKey]bool
+	stops       int // of replicas
+	killedScans int // including killed stops; they are not among the faults
+	history     []note
+	violations  []violation
 }
 
 // A record is what happened to one message.
@@ -38,12 +39,13 @@ type record struct {
 	sends          int // how often the publisher sent it
 	calls          []*call
 	replays        []time.Time
+	stopped        []span   // from StopDelayed to ReplayStopped
 	ends           []string // for each copy: endHandled, endDropped, or the queue where it was found
 	atNeighbour    int      // how often the neighbour's handler got it
 
 	// These fields are only for the bystander's messages.
 	watched           bool
-	accepted, arrived time.Time // when the publish returned, and when the first copy arrived
+	accepted, arrived time.Time // when it was confirmed or replayed, and when it first arrived
 }
 
 const (
@@ -137,6 +139,27 @@ func (a *account) faultsSince(t time.Time) int {
 		}
 	}
 	return count
+}
+
+// beginStops records when messages were stopped, by their MessageId.
+func (a *account) beginStops(times map[string]time.Time) {
+	for id, at := range times {
+		m := a.record(id)
+		m.stopped = append(m.stopped, span{at, at.AddDate(1, 0, 0)})
+		a.note(id, "was stopped at %v", at.Sub(a.began))
+	}
+}
+
+func (a *account) endStop(m *record) {
+	a.note(m.id, "is replayed from the stopped queue")
+	m.accepted = time.Now()
+	if m.isStopped() {
+		m.stopped[len(m.stopped)-1].to = m.accepted
+	}
+}
+
+func (m *record) isStopped() bool {
+	return len(m.stopped) > 0 && m.stopped[len(m.stopped)-1].contains(time.Now())
 }
 
 // missing reports whether the message was confirmed, and has not reached an end.

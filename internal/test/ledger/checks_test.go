@@ -36,10 +36,12 @@ func (a *account) check() {
 	}
 	for _, m := range a.watched {
 		a.checkCopies(m)
+		a.checkNotStopped(m, m.arrived)
 		if by := a.lateness(m); by > maxLateness {
 			a.violate(late, m.id, "the bystander waited %v for it", by)
 		}
 	}
+	a.checkKilledScans()
 	calls := a.allCalls()
 	for _, c := range calls {
 		a.checkConcurrency(c, calls)
@@ -53,7 +55,33 @@ func (a *account) check() {
 	}
 }
 
-func (a *account) maxCopies(m *record) int { return 1 + copiesPerFault*a.faultsSince(m.published) }
+// maxCopies allows each killed scan to double a message, because all copies can be in its window.
+func (a *account) maxCopies(m *record) int {
+	return (1 + copiesPerFault*a.faultsSince(m.published)) << a.killedScans
+}
+
+// duplicates counts the surplus copies of all messages.
+func (a *account) duplicates() (n int) {
+	for _, m := range a.records {
+		n += max(len(m.ends), m.atNeighbour, 1) - 1
+	}
+	return n
+}
+
+func (a *account) checkKilledScans() {
+	if n := a.duplicates(); a.killedScans > 0 && len(a.faults) == 0 && n > a.killedScans*scanWindow {
+		a.violate(multiplied, "", "%d killed scans have caused %d duplicates", a.killedScans, n)
+	}
+}
+
+// checkNotStopped checks that a message was not stopped when it arrived, unless it can have a copy.
+func (a *account) checkNotStopped(m *record, arrived time.Time) {
+	for _, s := range m.stopped {
+		if s.contains(arrived) && a.maxCopies(m) == 1 {
+			a.violate(stopIgnored, m.id, "it arrived %v after it was stopped", arrived.Sub(s.from))
+		}
+	}
+}
 
 func (a *account) checkCopies(m *record) {
 	if m.missing() {
@@ -98,6 +126,7 @@ func (a *account) lateness(m *record) time.Duration {
 
 func (a *account) checkStart(m *record, c *call) {
 	a.checkDue(m, c.from)
+	a.checkNotStopped(m, c.from)
 	const noticed = 10 * time.Second // a consumer checks for a pause every five seconds
 	for _, p := range a.pauses {
 		if m.due.Sub(p.from) > noticed && p.contains(c.from) && a.faultsSince(p.from) == 0 {
@@ -109,7 +138,7 @@ func (a *account) checkStart(m *record, c *call) {
 // checkAttempt checks that an earlier call explains the attempt and the time of c. Without a fault
 // there is one copy of the message, so that must be the previous call.
 func (a *account) checkAttempt(m *record, earlier []*call, c *call) {
-	faulty := a.faultsSince(m.published) > 0
+	faulty := a.maxCopies(m) > 1
 	if !faulty && len(earlier) > 0 {
 		earlier = earlier[len(earlier)-1:]
 	}

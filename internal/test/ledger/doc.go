@@ -7,6 +7,9 @@
 // they purge, delete or fill a queue. A bystander must get its messages on time nevertheless. At the
 // end of each scenario, the levels must be empty.
 //
+// An operator can scan, stop and replay the waiting messages. Scans and stops run to their end, are
+// cancelled, or are killed by cutting all their connections. Only a kill may cause duplicates.
+//
 // Without flags, TestFaultLedger runs a few fixed seeds. The flags are:
 //
 //	-seed N       the first seed; defaults to 1 with -seeds

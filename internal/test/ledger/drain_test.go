@@ -97,7 +97,7 @@ func (r *run) checkLevels(ctx context.Context) error {
 	defer client.Close()
 	var errs []error
 	for _, l := range r.ladders {
-		for k := range levels {
+		for k := range r.levelCount() {
 			switch q, err := client.Queue(ctx, r.vhost, l.Level(k)); {
 			case err != nil:
 				return err
@@ -163,7 +163,7 @@ func (r *run) checkJournal(ctx context.Context) error {
 		return err
 	}
 	r.account.update(func(a *account) {
-		if len(a.faults) > 0 || j.Dropped > 0 { // notes can be missing
+		if len(a.faults) > 0 || a.killedScans > 0 || j.Dropped > 0 { // notes can be missing
 			return
 		}
 		for n := range j.Retries(ops.Query{}) {

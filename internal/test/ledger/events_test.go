@@ -25,6 +25,9 @@ var actions = map[feature]func(*run, context.Context, event) error{
 	dropFailed:     (*run).dropFailed,
 	realign:        (*run).realign,
 	migrate:        (*run).migrate,
+	completeScan:   (*run).scanAndStop,
+	cancelledScan:  (*run).scanAndStop,
+	killedScan:     (*run).scanAndStop,
 	visit:          (*run).visit,
 	purge:          (*run).purge,
 	deleteIsolated: (*run).deleteIsolated,
@@ -129,6 +132,8 @@ func (r *run) chooseAll(verb string, mark func(*record)) func(*ladder.Delivery) 
 }
 
 func (r *run) realign(ctx context.Context, _ event) error {
+	r.scanning.RLock() // a scan refuses to run beside another reader
+	defer r.scanning.RUnlock()
 	r.operate(ctx, "realigning", func(ctx context.Context, o *ops.Operator) (any, error) { return o.Realign(ctx, nil) })
 	return nil
 }

@@ -90,6 +90,15 @@ const (
 
 var serviceEvents = []feature{visit, purge, deleteIsolated, fillIsolated}
 
+// Events with a scan and a stop of the waiting messages. They also bring in the bystander.
+const (
+	completeScan  feature = "scan"
+	cancelledScan feature = "scancancel"
+	killedScan    feature = "scankill"
+)
+
+var scanEvents = []feature{completeScan, cancelledScan, killedScan}
+
 // Restarts of the broker. A scenario has at most one.
 const (
 	noRestart      feature = "steadybroker"
@@ -114,6 +123,8 @@ var percentages = map[feature]int{
 	pause: 30, timedPause: 15, isolate: 20, replayFailed: 30, dropFailed: 15, realign: 15, migrate: 12,
 
 	visit: 25, purge: 15, deleteIsolated: 15, fillIsolated: 15,
+
+	completeScan: 10, cancelledScan: 10, killedScan: 10,
 
 	stopBroker: 18, killBroker: 15,
 }

@@ -22,7 +22,7 @@ import (
 const seedsPerBroker = 10
 
 // fixedSeeds run without flags. TestFixedSeeds says what they must cover.
-var fixedSeeds = []uint64{13402, 15334, 29117, 44725, 47692, 84022, 505878, 41941459}
+var fixedSeeds = []uint64{13402, 15334, 29117, 44725, 47692, 84022, 505878, 782083, 20022431, 41941459}
 
 var (
 	firstSeed      = flag.Uint64("seed", 0, "the first seed, from 1")
@@ -152,7 +152,8 @@ func concurrently(runs []*run, do func(*run)) {
 func verify(t *testing.T, a *account) {
 	t.Helper()
 	a.check()
-	t.Logf("%d messages, %d calls, %d held keys, %d faults: %v", len(a.records), len(a.allCalls()), len(a.heldKeys), len(a.faults), a.has)
+	t.Logf("%d messages, %d duplicates, %d calls, %d held keys, %d faults: %v",
+		len(a.records), a.duplicates(), len(a.allCalls()), len(a.heldKeys), len(a.faults), a.has)
 	if *logHistory {
 		t.Logf("%v\n%s", a.scenario, a.historyOf(""))
 	}
@@ -166,7 +167,7 @@ func verify(t *testing.T, a *account) {
 }
 
 func TestFixedSeeds(t *testing.T) {
-	covered, withKeys, withoutFaults := featureSet{}, featureSet{}, 0
+	covered, withKeys, strictScans, withoutFaults := featureSet{}, featureSet{}, featureSet{}, 0
 	for _, seed := range fixedSeeds {
 		s := newScenario(seed, nil, nil)
 		assert.Equal(t, s, newScenario(seed, nil, nil), "a seed always gives the same scenario")
@@ -179,6 +180,9 @@ func TestFixedSeeds(t *testing.T) {
 		}
 		if s.restart() == noRestart && !s.has[killReplica] && !s.has[cutNetwork] && !s.has[stallNetwork] {
 			withoutFaults++
+			for _, f := range scanEvents {
+				strictScans[f] = strictScans[f] || s.has[f] && s.has[killedScan] == (f == killedScan)
+			}
 			assert.False(t, s.has[isolate], "seed %d: isolating can duplicate messages on a loaded machine", seed)
 		}
 		assert.False(t, s.has[classicQueue] && s.has[singleActive], "seed %d can crash a queue before RabbitMQ 3.10.13", seed)
@@ -188,6 +192,9 @@ func TestFixedSeeds(t *testing.T) {
 		s := newScenario(seed, nil, nil)
 		return s.has[visit] && !s.provokesHolding()
 	}), "only a seed without a restart shows a level that visitors have blocked")
+	for _, f := range scanEvents {
+		assert.True(t, strictScans[f], "feature %s where nothing else excuses duplicates", f)
+	}
 	// A migration takes minutes if the broker holds a message: see mayBeHeldByBroker.
 	tooSlow := []feature{migrate, longRun, flood, slowRateLimit, flapping, poison, rejectPublish, fullFailedQueue, stopBroker}
 	for f := range percentages {

@@ -19,6 +19,7 @@ const (
 	stuck           problem = "stuck"
 	late            problem = "late"
 	levelNotEmpty   problem = "level not empty"
+	stopIgnored     problem = "stop ignored"
 	tooOld          problem = "too old"
 	wrongAttempt    problem = "wrong attempt"
 	wronglyFailed   problem = "wrongly failed"

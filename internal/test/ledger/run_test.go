@@ -37,11 +37,13 @@ type run struct {
 	plain              *amqp.Connection             // see channel
 	collectors         map[string]*amqp.Channel     // by queue
 	collecting         sync.WaitGroup
+	scanners           sync.WaitGroup // a killed scan returns long after its event
 	bystander          bystander
 	services           atomic.Int32 // how many have started
 
 	// Events of one sort don't overlap. Take these locks in the order of their declaration.
 	pausing, isolating sync.Mutex
+	scanning           sync.RWMutex
 
 	deploying sync.Mutex // guards replicas and starts while events run
 	replicas  []*replica // the oldest first
@@ -120,7 +122,7 @@ func (r *run) setPolicy(ctx context.Context, queue string, definition amqp.Table
 
 // useLadder makes a new ladder the one for operators, and for new replicas and publishers.
 func (r *run) useLadder(ctx context.Context, name string) error {
-	l, err := ladder.New(ladder.Config{Name: name, Levels: levels, Unit: unit, Journal: r.has[journal]})
+	l, err := ladder.New(ladder.Config{Name: name, Levels: r.levelCount(), Unit: unit, Journal: r.has[journal]})
 	if err != nil {
 		return err
 	}
@@ -181,6 +183,11 @@ func (r *run) play(ctx context.Context, prepared <-chan struct{}) {
 		r.violate(stepFailed, "%v", err)
 	}
 	all.Wait()
+	if r.hasScans() {
+		if err := r.replayOverdue(ctx); err != nil {
+			r.violate(stepFailed, "replaying the stopped messages: %v", err)
+		}
+	}
 }
 
 // raiseLimits makes full queues accept messages again.
@@ -332,4 +339,5 @@ func (r *run) close(ctx context.Context) {
 		_ = r.plain.CloseDeadline(time.Now().Add(maxWait))
 	}
 	r.collecting.Wait()
+	r.scanners.Wait()
 }

@@ -117,17 +117,30 @@ func (s *scenario) drawFeatures(with, without featureSet) {
 	if s.has[migrate] || s.has[rejectPublish] {
 		// The other services don't migrate, and a full work queue may delay the bystander.
 		s.has.remove(serviceEvents...)
+		s.has.remove(scanEvents...)
 	}
 }
 
+func (s *scenario) hasScans() bool {
+	return slices.ContainsFunc(scanEvents, func(f feature) bool { return s.has[f] })
+}
+
+// levelCount includes a further level for scans, in which messages stay long enough to be met.
+func (s *scenario) levelCount() int {
+	if s.hasScans() {
+		return levels + 1
+	}
+	return levels
+}
+
 func (s *scenario) hasBystander() bool {
-	return s.has[rollingRestart] || slices.ContainsFunc(serviceEvents, func(f feature) bool { return s.has[f] })
+	return s.has[rollingRestart] || s.hasScans() || slices.ContainsFunc(serviceEvents, func(f feature) bool { return s.has[f] })
 }
 
 // provokesHolding reports whether a level can keep an expired message from its next queue. RabbitMQ
 // 3.10.8 can do so after a restart, and has done so while an operator was reading the level.
 func (s *scenario) provokesHolding() bool {
-	return s.restart() != noRestart || s.has[migrate] || s.has[realign]
+	return s.restart() != noRestart || s.has[migrate] || s.has[realign] || s.hasScans()
 }
 
 // restart returns how the broker is restarted.
@@ -259,7 +272,7 @@ func (s *scenario) drawEvents() {
 			continue
 		}
 		count := 1 + s.random(kind).IntN(3)
-		if slices.Contains([]feature{migrate, pause, timedPause, purge, deleteIsolated, fillIsolated}, kind) {
+		if slices.Contains([]feature{migrate, pause, timedPause, purge, deleteIsolated, fillIsolated}, kind) || slices.Contains(scanEvents, kind) {
 			count = 1
 		} else if kind == visit {
 			count = 3 // a deletion must win a race to do harm

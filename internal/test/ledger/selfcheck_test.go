@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"strconv"
 	"testing"
 	"time"
 
@@ -61,6 +62,17 @@ func TestChecks(t *testing.T) {
 			a.watched = []*record{{watched: true, confirmed: true, due: a.began, arrived: a.began.Add(after), ends: ends}}
 		}
 	}
+	stoppedFor := func(d time.Duration) change {
+		return func(a *account, m *record) { m.stopped = []span{{a.began, a.began.Add(d)}} }
+	}
+	killScan := func(duplicates int) change {
+		return func(a *account, _ *record) {
+			a.killedScans++
+			for i := range duplicates {
+				a.records[strconv.Itoa(i)] = &record{ends: make([]string, 2)}
+			}
+		}
+	}
 	brokerBack := func(a *account, _ *record) { a.brokerBack = a.began.Add(maxLateness) }
 
 	for name, c := range map[string]struct {
@@ -90,6 +102,11 @@ func TestChecks(t *testing.T) {
 		"bystander late":                 {[]change{watch(2*maxLateness, endHandled)}, late},
 		"bystander late by a restart":    {[]change{watch(2*maxLateness, endHandled), brokerBack}, ""},
 		"lost for the bystander":         {[]change{watch(0)}, lost},
+		"handled after a stop":           {[]change{stoppedFor(time.Second)}, ""},
+		"handled while stopped":          {[]change{stoppedFor(2 * time.Second)}, stopIgnored},
+		"a killed scan's duplicates":     {[]change{killScan(199), copies(2)}, ""},
+		"too many for a killed scan":     {[]change{killScan(200), copies(2)}, multiplied},
+		"lost in a killed scan":          {[]change{killScan(0), copies(0)}, lost},
 		"a key's hold":                   {[]change{unavailable, holds("", true, false)}, ""},
 		"a hold of another key":          {[]change{unavailable, holds("a", true, false)}, wrongHold},
 		"a hold that begins twice":       {[]change{unavailable, holds("", true, true, false)}, wrongHold},
