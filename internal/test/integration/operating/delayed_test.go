@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -101,19 +102,22 @@ func TestScanOfTheLevelsSeesEachMessageOnce(t *testing.T) {
 }
 
 // A burst is in no level while the dead-letter worker passes it on. The burst expires behind a
-// message that blocks the upper level until just before the scan begins.
+// message that blocks its level until the scan reads the level above.
 func TestFaultScanWaitsForABurstBetweenLevels(t *testing.T) {
-	const n = 30_000
-	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 2, Unit: time.Hour})
+	const n, key = 10_000, "1.1.1." + boundDestination
+	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 3, Unit: time.Hour})
 	due := amqp.Table{ladder.HeaderNotBefore: time.Now().Add(50 * time.Minute).UnixMilli()}
-	s.publish(s.ladder.Level(1), "1.1."+boundDestination, amqp.Publishing{})
-	s.putThrough(s.ladder.Level(1), "1.1."+boundDestination, n, func(int) amqp.Publishing { return amqp.Publishing{Headers: due, Expiration: "1"} })
-	_, _, err := fixture.ChannelOn(t, s.conn).Get(s.ladder.Level(1), true)
+	s.publish(s.ladder.Level(2), key, amqp.Publishing{})
+	s.publish(s.ladder.Level(1), key, amqp.Publishing{})
+	s.putThrough(s.ladder.Level(1), key, n, func(int) amqp.Publishing { return amqp.Publishing{Headers: due, Expiration: "1"} })
+	release := sync.OnceFunc(func() {
+		_, _, err := fixture.ChannelOn(t, s.conn).Get(s.ladder.Level(1), true)
+		require.NoError(t, err)
+	})
+	result, err := s.operator.StopDelayed(fixture.Unhurried(t), ops.ScanConfig{Progress: func(ops.Result) { release() }}, everything)
 	require.NoError(t, err)
-	result, err := s.operator.StopDelayed(fixture.Unhurried(t), ops.ScanConfig{}, everything)
-	require.NoError(t, err)
-	if result.Done != n {
-		assert.ErrorContains(t, errors.Join(result.Errors...), "changing levels")
+	if result.Done != n+1 { // a starved broker can take longer than the scan waits
+		assert.ErrorContains(t, errors.Join(result.Errors...), "changing levels", "stopped %d", result.Done)
 	}
 }
 
@@ -301,9 +305,10 @@ func TestFaultAlarmEndsAScan(t *testing.T) {
 // BenchmarkScanDelayed compares a search with Realign, in the order scan, realign, realign, scan.
 // The memory is all that the process has from the system. docs/reference/command.md has the result.
 func BenchmarkScanDelayed(b *testing.B) {
+	brokertest.UseDurable()
 	for _, messages := range []int{100_000, 1_000_000} {
 		b.Run(strconv.Itoa(messages), func(b *testing.B) {
-			s := newSite(b, brokertest.For(b).Broker, ladder.Config{Levels: 20})
+			s := newSite(b, brokertest.Private(b), ladder.Config{Levels: 20})
 			for first := 0; first < messages; first += 2000 {
 				s.fillFrom(first, 2000, 2*time.Hour, 20*time.Hour)
 			}

@@ -131,8 +131,7 @@ func TestRealignsThatCannotBe(t *testing.T) {
 	require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 }
 
-// BenchmarkRealign compares the rates of Realign and Move. docs/reference/command.md has the
-// result.
+// BenchmarkRealign compares the rates of Realign and Move.
 func BenchmarkRealign(b *testing.B) {
 	const messages = 100_000
 	broker := brokertest.For(b).Broker
