@@ -21,8 +21,8 @@ import (
 // messages check for that feature, but only if they can reach the management API.
 var ErrDelayedRetry = errors.New("ladder: the queue hides messages that are read and put back")
 
-// ErrDeliveryLimit means that a quorum queue has a delivery limit. Before RabbitMQ 4.3, each look at
-// a message counts towards that limit. Past the limit, a failed, parked or stopped message is
+// ErrDeliveryLimit means that a quorum queue has a delivery limit. Before RabbitMQ 4.3, each look
+// at a message counts towards that limit. Past the limit, a failed, parked or stopped message is
 // deleted, and a waiting message leaves its level early. Only the management API shows the limit.
 //
 // Lists, dry runs, and replays or drops with a choose function refuse such a queue. Operations that

@@ -32,8 +32,8 @@ import (
 // Publishers and consumers can keep running. Interruptions and clocks are handled as in
 // [Operator.Move]. Messages whose header ladder-not-before is missing or impossible stay as they
 // are, and Result.Errors names them. Realign skips messages that another client is reading; see
-// Result.Shared. A message can lose its UserId; see Result.DroppedUserIDs. If another realignment, a
-// move or a scan is running, Realign waits for its end.
+// Result.Shared. A message can lose its UserId; see Result.DroppedUserIDs. If another realignment,
+// a move or a scan is running, Realign waits for its end.
 //
 // Realign also repairs a blocked holding queue, by sending its ready messages through the levels.
 // If such a message is past its ladder-not-before, the publisher's clock may be behind. The message

@@ -46,8 +46,9 @@ var ErrOtherReader = errors.New("ladder: another client is reading the levels, s
 // and [ErrOtherReader]. Result.Done counts the republished messages, and Result.Unseen says which
 // messages the scan could not see.
 //
-// Result.Kept and Result.Errors have the messages that cannot be republished. They are put back when
-// their level has been read. f can get them twice, and does not get those with invalid routing keys.
+// Result.Kept and Result.Errors have the messages that cannot be republished. They are put back
+// when their level has been read. f can get them twice, and does not get those with invalid routing
+// keys.
 func (o *Operator) ScanDelayed(ctx context.Context, config ScanConfig, f func(Delayed)) (Result, error) {
 	if f == nil {
 		return Result{}, fmt.Errorf("%w: the function for the messages is nil", ladder.ErrInvalidConfig)

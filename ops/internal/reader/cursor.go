@@ -13,9 +13,10 @@ import (
 // A Cursor knows how far a level must be read to get all "old" messages, which it had at the start.
 // Normally these come first, so it is enough to count them.
 //
-// In a quorum queue of RabbitMQ 4.3, the reader's own copies and new messages overtake old ones with
-// a lower priority. At any sign of that, the cursor goes on until only copies are left. It reads at
-// most twice the initial length, not counting copies, so that publishers cannot keep it busy.
+// In a quorum queue of RabbitMQ 4.3, the reader's own copies and new messages overtake old ones
+// with a lower priority. At any sign of that, the cursor goes on until only copies are left. It
+// reads at most twice the initial length, not counting copies, so that publishers cannot keep it
+// busy.
 type Cursor struct {
 	*Level
 	Mark        string // the wire.HeaderPass of the copies that are made from this level

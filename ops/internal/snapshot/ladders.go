@@ -23,7 +23,7 @@ type Ladders struct {
 	// Shared lists, for each queue bound to our ladder, the other ladders that it is also bound to.
 	Shared        map[string][]string
 	EntryMessages map[string]int64 // by ladder: messages buffered in front of the consumers' queues
-	// listed has the level, parking, stopped and holding queues of all ladders, if hasListing is set.
+	// listed has the level, parking, stopped and holding queues of all ladders, if hasListing.
 	listed     []management.Queue
 	hasListing bool
 }
