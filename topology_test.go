@@ -538,6 +538,11 @@ func TestGoldenSharedEntry(t *testing.T) {
 	goldenFile(t, "shared-entry-4x1s.golden.json", topologyJSON(t, internals.SharedEntryObjects(mustLadder(t, ladder.Config{Levels: 4}))))
 }
 
+func TestGoldenStopped(t *testing.T) {
+	t.Parallel()
+	goldenFile(t, "stopped-4x1s.golden.json", topologyJSON(t, internals.StoppedObjects(mustLadder(t, ladder.Config{Levels: 4}))))
+}
+
 func TestGoldenExchange(t *testing.T) {
 	t.Parallel()
 	goldenFile(t, "exchange-4x1s.golden.json", topologyJSON(t, internals.ExchangeObjects(mustLadder(t, ladder.Config{Levels: 4}), "shop.events")))

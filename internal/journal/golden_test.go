@@ -64,6 +64,13 @@ var goldenBatches = map[string]Batch{
 			},
 		},
 	},
+	"batch-4.golden.ndjson": {
+		Header: Header{Version: 1, Writer: "ABCDEFGHIJKLMNOP", Number: 10, Time: 1800000039000, Program: "shop on web-1"},
+		Notes: []Note{
+			{Kind: Stopped, Time: 1800000031000, Queue: "hooks", ID: "order-23", Due: 1800003600000, Again: true},
+			{Kind: Replayed, Time: 1800000032000, Queue: "hooks", ID: "order-23", Next: 1800003600000},
+		},
+	},
 }
 
 // storedBatches returns the text of each file in testdata.
