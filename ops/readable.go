@@ -21,9 +21,10 @@ import (
 // messages check for that feature, but only if they can reach the management API.
 var ErrDelayedRetry = errors.New("ladder: the queue hides messages that are read and put back")
 
-// ErrDeliveryLimit means that a quorum queue has a delivery limit. Before RabbitMQ 4.3, each look
-// at a message counts towards that limit. Past the limit, a failed, parked or stopped message is
-// deleted, and a waiting message leaves its level early. Only the management API shows the limit.
+// ErrDeliveryLimit means that a quorum queue has a delivery limit below 100,000. Before RabbitMQ
+// 4.3, each look at a message counts towards that limit. Past the limit, a failed, parked or
+// stopped message is deleted, and a waiting message leaves its level early. Only the management API
+// shows the limit.
 //
 // Lists, dry runs, and replays or drops with a choose function refuse such a queue. Operations that
 // take all messages run, and add this error to Result.Errors if they have to put any back.
@@ -81,7 +82,7 @@ func excludeFrom(p snapshot.PolicyValue) string {
 }
 
 func deliveryLimitOf(s *snapshot.Snapshot, q management.Queue) *deliveryLimit {
-	const key, defaultSince4 = "delivery-limit", 20
+	const key, defaultSince4, harmless = "delivery-limit", 20, 100_000
 	setting := s.Setting(q, key)
 	if setting == nil && s.Policies.Known() && version.AtLeast(s.Broker.Version, 4, 0, 0) {
 		return &deliveryLimit{q.Name, "give the queue a policy with a delivery-limit of 2147483647", defaultSince4}
@@ -91,6 +92,9 @@ func deliveryLimitOf(s *snapshot.Snapshot, q management.Queue) *deliveryLimit {
 	}
 	limit := &deliveryLimit{queue: q.Name, remedy: "replace the queue by one with an x-delivery-limit of 2147483647"}
 	limit.value, _ = snapshot.Integer(setting)
+	if limit.value >= harmless {
+		return nil
+	}
 	for _, p := range s.PolicyValues(q, key) {
 		if snapshot.IsEffectiveDeliveryLimit(p.Value) {
 			limit.remedy = excludeFrom(p)
