@@ -37,7 +37,7 @@ func TestMuxAndJSON(t *testing.T) {
 		}
 		mux := ladder.Mux{"order.placed": note("placed"), "order.cancelled": note("cancelled")}
 		assert.Equal(t, []string{"order.cancelled", "order.placed"}, mux.Destinations())
-		b.Consume(ladder.ConsumerConfig{Queue: "orders", Destinations: append(mux.Destinations(), "order.lost"), Retry: ladder.FixedSteps{time.Millisecond}}, mux.Handle)
+		b.Consume(ladder.ConsumerConfig{Queue: "orders", Destinations: mux.Destinations(), Retry: ladder.FixedSteps{time.Millisecond}}, mux.Handle)
 		message, err := ladder.JSONMessage(order{Number: 7})
 		require.NoError(t, err)
 		assert.Equal(t, amqp.Publishing{ContentType: "application/json", Body: []byte(`{"number":7}`)}, message)
@@ -45,18 +45,16 @@ func TestMuxAndJSON(t *testing.T) {
 		require.NoError(t, p.PublishBatch(t.Context(), []ladder.Message{
 			{Destination: "order.placed", Publishing: message},
 			{Destination: "order.cancelled", Publishing: message, Delay: 100 * time.Millisecond},
-			{Destination: "order.lost", Publishing: message},
 			{Destination: "order.placed", Publishing: amqp.Publishing{Body: []byte(`{"number":`)}},
 			{Destination: "order.placed", Publishing: amqp.Publishing{Body: []byte(" null\n")}},
 		}))
 		b.Drain()
 		assert.Equal(t, []string{"placed 7 1", "placed 7 2", "cancelled 7 1", "cancelled 7 2"}, got)
 		failed := b.Failed("orders")
-		require.Len(t, failed, 3)
-		assert.Equal(t, `ladder: the Mux has no handler for destination "order.lost"`, failed[0].Failure.Reason)
-		assert.Equal(t, "ladder: decode the body as ladder_test.order: unexpected end of JSON input", failed[1].Failure.Reason)
-		assert.Equal(t, 1, failed[1].Attempt)
-		assert.Equal(t, "ladder: decode the body as ladder_test.order: it is null", failed[2].Failure.Reason)
+		require.Len(t, failed, 2)
+		assert.Equal(t, "ladder: decode the body as ladder_test.order: unexpected end of JSON input", failed[0].Failure.Reason)
+		assert.Equal(t, 1, failed[0].Attempt)
+		assert.Equal(t, "ladder: decode the body as ladder_test.order: it is null", failed[1].Failure.Reason)
 	})
 }
 

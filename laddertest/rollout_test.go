@@ -1,0 +1,90 @@
+//nolint:thelper // they are tests
+package laddertest_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/laddertest"
+)
+
+// In these tests, a queue is bound for a destination that its consumer does not know.
+
+func publishMany(t *testing.T, b *laddertest.Broker, destination string, n int) {
+	for range n {
+		require.NoError(t, b.Publisher().Publish(t.Context(), destination, amqp.Publishing{}))
+	}
+}
+
+func TestMuxLeavesAnUnknownDestinationToTheNextRelease(t *testing.T) {
+	t.Parallel()
+	for rollout, longest := range map[time.Duration]time.Duration{10 * time.Second: 4 * time.Second, 55 * time.Minute: 32 * time.Second} {
+		run(t, func(t *testing.T, b *laddertest.Broker) {
+			mux, attempt := ladder.Mux{}, 0
+			b.Consume(ladder.ConsumerConfig{Queue: "mailer", Retry: ladder.NoRetry{}}, mux.Handle)
+			b.Bind("mailer", "receipt")
+			require.NoError(t, b.Publisher().PublishDelayed(t.Context(), "receipt", 24*time.Hour, amqp.Publishing{}))
+			b.Advance(24*time.Hour + rollout)
+			mux["receipt"] = func(_ context.Context, d *ladder.Delivery) error { attempt = d.Attempt; return nil }
+			b.Advance(longest)
+			assert.Equal(t, 1, attempt)
+			assert.Empty(t, b.Failed("mailer"))
+		})
+	}
+}
+
+func TestMuxFailsUnknownDestinationsInTheEnd(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		b.Consume(ladder.ConsumerConfig{Queue: "mailer"}, ladder.Mux{}.Handle)
+		b.Bind("mailer", "receipt")
+		b.BindExchange("mailer", "events", "#")
+		start := time.Now()
+		publishMany(t, b, "receipt", 1)
+		b.Enqueue("mailer", amqp.Publishing{})
+		b.EnqueueFrom("mailer", "events", "direct", amqp.Publishing{})
+		require.NoError(t, b.PublisherWith(ladder.PublisherConfig{Exchange: "events"}).PublishDelayed(t.Context(), "delayed", time.Second, amqp.Publishing{}))
+		b.Drain()
+		failedAfter := map[string]time.Duration{}
+		for _, d := range b.Failed("mailer") {
+			failedAfter[d.Destination] = d.Failure.Last.Sub(start)
+			assert.Equal(t, `ladder: the Mux has no handler for destination "`+d.Destination+`"`, d.Failure.Reason)
+			assert.Equal(t, 1, d.Attempt)
+		}
+		assert.Equal(t, map[string]time.Duration{"mailer": 0, "direct": 0, "delayed": time.Second, "receipt": time.Hour}, failedAfter)
+		assert.Less(t, len(b.Published()), 150)
+	})
+}
+
+func TestUnknownDestinationsUseNoneOfTheRateLimit(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		handled := 0
+		mux := ladder.Mux{"reminder": func(context.Context, *ladder.Delivery) error { handled++; return nil }}
+		b.Consume(ladder.ConsumerConfig{Queue: "mailer", RateLimit: ladder.Rate{Messages: 1}}, mux.Handle)
+		b.Bind("mailer", "reminder", "receipt")
+		publishMany(t, b, "receipt", 50)
+		publishMany(t, b, "reminder", 10)
+		b.Advance(10 * time.Second)
+		assert.Equal(t, 10, handled)
+	})
+}
+
+func TestUnknownDestinationsDoNotEndAHold(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		mux := ladder.Mux{"reminder": func(context.Context, *ladder.Delivery) error { return ladder.Unavailable(errDown) }}
+		b.Consume(ladder.ConsumerConfig{Queue: "mailer"}, mux.Handle)
+		b.Bind("mailer", "reminder", "receipt")
+		publishMany(t, b, "reminder", 10)
+		publishMany(t, b, "receipt", 3)
+		b.Advance(50 * time.Minute)
+		assert.Empty(t, b.Failed("mailer"))
+	})
+}
