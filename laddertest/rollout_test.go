@@ -3,6 +3,8 @@ package laddertest_test
 
 import (
 	"context"
+	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -87,4 +89,28 @@ func TestUnknownDestinationsDoNotEndAHold(t *testing.T) {
 		b.Advance(50 * time.Minute)
 		assert.Empty(t, b.Failed("mailer"))
 	})
+}
+
+func TestConsumerWarnsOnceOfADestinationThatItDoesNotList(t *testing.T) {
+	t.Parallel()
+	for want, destinations := range map[int][]string{0: nil, 1: {"reminder"}} {
+		run(t, func(t *testing.T, b *laddertest.Broker) {
+			var log strings.Builder
+			connection := &ladder.Connection{Logger: slog.New(slog.NewTextHandler(&log, nil))}
+			config := ladder.ConsumerConfig{Connection: connection, Queue: "shop", Destinations: destinations, Retry: ladder.FixedSteps{time.Second}}
+			b.Consume(config, func(context.Context, *ladder.Delivery) error { return errDown })
+			b.Bind("shop", "reminder", "refund")
+			b.BindExchange("shop", "events", "#")
+			publishMany(t, b, "reminder", 3)
+			publishMany(t, b, "refund", 3)
+			b.EnqueueFrom("shop", "events", "direct", amqp.Publishing{})
+			require.NoError(t, b.PublisherWith(ladder.PublisherConfig{Exchange: "events"}).PublishDelayed(t.Context(), "delayed", time.Second, amqp.Publishing{}))
+			b.Drain()
+			assert.Len(t, b.Failed("shop"), 8)
+			assert.Equal(t, want, strings.Count(log.String(), "unbind shop"))
+			if want > 0 {
+				assert.Regexp(t, "WARN.*rollout.*`ladder bind`.*destination=refund help=.ladder .*unbind shop refund", log.String())
+			}
+		})
+	}
 }
