@@ -1,6 +1,8 @@
 package ladder_test
 
 import (
+	"context"
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -81,4 +83,18 @@ func TestNothingGiven(t *testing.T) {
 		assert.ErrorContains(t, call(), "channel is nil", name)
 	}
 	assert.Panics(t, func() { middleware.Deduplicate(nil, nil) })
+}
+
+// The line must not wait for a connection, because a consumer that cannot connect needs it most.
+func TestConsumerLogsItsStart(t *testing.T) {
+	t.Parallel()
+	var log strings.Builder
+	l, connection := small(t), connectionTo("amqp://127.0.0.1:1")
+	connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: connection, Queue: "shop", Destinations: []string{"reminder", "refund"}})
+	require.NoError(t, err)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.Error(t, c.Run(ctx, ladder.Mux{}.Handle))
+	assert.Contains(t, log.String(), `INFO msg="ladder: consumer starts" ladder=`+l.String()+` queue=shop destinations="[reminder refund]"`)
 }
