@@ -22,7 +22,7 @@ var (
 // about a missing object. It returns other errors unchanged.
 func Explain(err error) error {
 	refused, ok := errors.AsType[*amqp.Error](err)
-	if !ok {
+	if !ok || tokenRefusedPattern.MatchString(refused.Reason) {
 		return err
 	}
 	switch {
@@ -60,6 +60,10 @@ var (
 	// has truncated them to 255 bytes that end in "...". The error for a missing virtual host
 	// begins with "vhost", and does not match.
 	overLimitPattern = regexp.MustCompile(`(?s)^NOT_ALLOWED - (?:access|connection|number) .*(?:limit (?:of )?(?:\(\d+\)|\d+)(?: is reached)?|\.\.\.)$`)
+
+	// tokenRefusedPattern matches the errors with which RabbitMQ closes a connection whose new
+	// token it refuses. They say nothing about the interrupted calls, or about the next login.
+	tokenRefusedPattern = regexp.MustCompile(`^NOT_ALLOWED - (?:New secret was refused|Secret update failed)`)
 )
 
 // NodeDown reports whether the broker answered NOT_FOUND for a queue that exists, for example
@@ -81,7 +85,7 @@ func BreaksSession(err error) bool {
 	}
 	e, ok := errors.AsType[*amqp.Error](err)
 	if ok && e.Server {
-		return !e.Recover && e.Code != amqp.ConnectionForced && !overLimitPattern.MatchString(e.Reason)
+		return !e.Recover && e.Code != amqp.ConnectionForced && !overLimitPattern.MatchString(e.Reason) && !tokenRefusedPattern.MatchString(e.Reason)
 	}
 	return ok && (strings.Contains(e.Reason, amqp.ErrSyntax.Reason) || strings.Contains(e.Reason, amqp.ErrFrameTooLarge.Reason))
 }
@@ -95,7 +99,7 @@ func Refused(err error) bool {
 		return !slices.ContainsFunc(dial.errs, func(err error) bool { return !Refused(err) })
 	}
 	refused, ok := errors.AsType[*amqp.Error](err)
-	if !ok {
+	if !ok || tokenRefusedPattern.MatchString(refused.Reason) {
 		return false
 	}
 	switch refused.Code {

@@ -45,3 +45,14 @@ func TestNamesAreNoReasons(t *testing.T) {
 	assert.True(t, session.BreaksSession(&amqp.Error{Code: amqp.FrameError, Reason: amqp.ErrSyntax.Error()}))
 	assert.True(t, session.BreaksSession(&amqp.Error{Code: amqp.FrameError, Reason: amqp.ErrFrameTooLarge.Error()}))
 }
+
+// TestRefusedTokenIsALostConnection has the errors of calls that a refused renewal interrupts.
+func TestRefusedTokenIsALostConnection(t *testing.T) {
+	t.Parallel()
+	for _, reason := range []string{"New secret was refused by one of the backends", "Secret update failed"} {
+		err := &amqp.Error{Code: amqp.NotAllowed, Server: true, Reason: "NOT_ALLOWED - " + reason}
+		assert.False(t, session.Refused(err), reason)
+		assert.False(t, session.BreaksSession(err), reason)
+		assert.NotErrorIs(t, session.Explain(err), session.ErrAccessRefused, reason)
+	}
+}
