@@ -28,7 +28,8 @@ type Config struct {
 	URLs []string
 	// TLS is used for amqps URLs. If it is nil, the URL's query parameters configure TLS.
 	TLS *tls.Config
-	// SASL returns the login mechanisms for each dial. If SASL is nil, the URL supplies them.
+	// SASL returns the login mechanisms for each dial, and for each renewal of a token. If SASL is
+	// nil, the URL supplies them.
 	SASL func(context.Context) ([]amqp.Authentication, error)
 	// Name is the connection's name, as the management UI shows it.
 	Name string
@@ -120,7 +121,7 @@ func connect(ctx context.Context, config Config, failedURL string, generation ui
 	if err != nil {
 		return nil, "", Explain(err)
 	}
-	return newSession(d.conn, d.socket, config, generation, logger, events), d.url, nil
+	return newSession(ctx, d.conn, d.socket, config, generation, logger, events), d.url, nil
 }
 
 type dialResult struct {
@@ -341,20 +342,21 @@ func urlAuthMechanisms(url string) ([]amqp.Authentication, error) {
 	return all, nil
 }
 
-// loggedInUser returns the user's name, or "" if the SASL mechanism does not reveal it.
-func loggedInUser(conn *amqp.Connection) string {
-	for _, mechanism := range conn.Config.SASL {
+// credentials returns the user and password of the first mechanism that reveals them, if any.
+// amqp091-go erases a connection's password after the login, but not inside an authWithReason.
+func credentials(mechanisms []amqp.Authentication) (user, password string) {
+	for _, mechanism := range mechanisms {
 		if l, ok := mechanism.(authWithReason); ok {
 			mechanism = l.Authentication
 		}
 		switch auth := mechanism.(type) {
 		case *amqp.PlainAuth:
-			return auth.Username
+			return auth.Username, auth.Password
 		case *amqp.AMQPlainAuth:
-			return auth.Username
+			return auth.Username, auth.Password
 		}
 	}
-	return ""
+	return "", ""
 }
 
 // errClosedDuringLogin means that a broker without authFailureCapability closed the connection

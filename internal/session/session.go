@@ -39,6 +39,9 @@ type Session struct {
 	setupMu sync.Mutex
 	setups  map[Setup]*setupRun // the latest run of each setup
 
+	renewing     sync.WaitGroup // the goroutine of renewTokens
+	stopRenewing context.CancelFunc
+
 	done chan struct{}
 	err  error // set before done is closed
 
@@ -53,15 +56,18 @@ type Session struct {
 	timeoutCause atomic.Pointer[error]
 }
 
-func newSession(conn *amqp.Connection, socket *transport, config Config, generation uint64, logger *slog.Logger, events Events) *Session {
+func newSession(ctx context.Context, conn *amqp.Connection, socket *transport, config Config, generation uint64, logger *slog.Logger, events Events) *Session {
 	s := &Session{
-		Generation: generation, User: loggedInUser(conn), conn: conn, socket: socket, config: config, logger: logger,
+		Generation: generation, conn: conn, socket: socket, config: config, logger: logger,
 		slots: newChannelSlots(int(conn.Config.ChannelMax)), setups: make(map[Setup]*setupRun), done: make(chan struct{}),
 	}
+	s.User, _ = credentials(conn.Config.SASL)
+	ctx, s.stopRenewing = context.WithCancel(context.WithoutCancel(ctx))
 	// The channels are buffered because amqp091-go blocks until its errors are received.
 	closed := conn.NotifyClose(make(chan *amqp.Error, 1))
 	blockings := conn.NotifyBlocked(make(chan amqp.Blocking, 1))
 	go s.watch(closed, blockings, events)
+	s.renewing.Go(func() { s.renewTokens(ctx) })
 	return s
 }
 
@@ -93,6 +99,7 @@ func (s *Session) watch(closed <-chan *amqp.Error, blockings <-chan amqp.Blockin
 
 func (s *Session) end(reason error, events Events) {
 	s.Drop(reason)
+	s.stopRenewing()
 	s.err = s.dropReason
 	s.config.Quota.lowerIfExceeded(s.err)
 	if until, _ := s.Blocked(); until != nil {
@@ -162,6 +169,9 @@ func (s *Session) Close(ctx context.Context) error {
 		// The broker does not read from a blocked connection, so it would not answer.
 		s.Drop(errClosedLocally)
 	}
+	// amqp091-go could take the answer to a renewal for the answer to Close, and close too early.
+	s.stopRenewing()
+	s.renewing.Wait()
 	err := s.conn.Close()
 	<-s.done
 	if err != nil {
