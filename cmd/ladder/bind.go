@@ -45,7 +45,14 @@ func (c *bindCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams
 type unbindCommand struct{ bindArguments }
 
 func (unbindCommand) Help() string {
-	return `With --management-url, the command names each destination that the queue was not bound to. That is not an error.`
+	return `A running consumer binds its Destinations and its retries again, unless it is passive. So change or stop it first, as
+docs/changes.md describes. The destination ladder-retry.QUEUE stands for the retries of a queue.
+
+With --management-url, the command names each destination that the queue was not bound to. That is not an error.
+
+Examples:
+  ladder unbind mailer email.digest
+  ladder unbind mailer email.delivery ladder-retry.mailer`
 }
 
 func (c *unbindCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
@@ -61,6 +68,8 @@ func (c *unbindCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	if text := flags.describeIfMissing(ctx, o, c.Queue, nil); text != "" {
 		printNotice(stdio.err, text)
 		isKnown = false // a report omits the bindings of a deleted queue's entry queue
+	} else {
+		printNotice(stdio.err, "a running consumer binds its Destinations and its retries again, unless it is passive. See docs/changes.md.")
 	}
 	notBound := slices.DeleteFunc(slices.Clone(c.Destinations), func(destination string) bool { return !isKnown || slices.Contains(bound, destination) })
 	return c.printResult(flags, stdio, notBound, func(destination string) string {
@@ -85,12 +94,17 @@ func (c *unbindCommand) readDestinations(ctx context.Context, flags *ladderFlags
 	if err != nil {
 		return nil, false
 	}
+	return boundDestinations(report, c.Queue), report.Destinations != nil
+}
+
+// boundDestinations returns the destinations that a queue is bound to, including that of its retries.
+func boundDestinations(report *ops.Report, queue string) (bound []string) {
 	for _, d := range report.Destinations {
-		if d.Target == c.Queue && !d.ToExchange {
+		if d.Target == queue && !d.ToExchange && d.Destination != "" {
 			bound = append(bound, d.Destination)
 		}
 	}
-	return bound, report.Destinations != nil
+	return bound
 }
 
 func (a *bindArguments) printResult(flags *ladderFlags, stdio streams, notBound []string, describe func(destination string) string) error {

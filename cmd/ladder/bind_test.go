@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -25,6 +26,18 @@ func TestFirstBindingWithoutTheAPINamesTheRepair(t *testing.T) {
 	}
 	r := command(t, append(flags, "isolate", "bound", "pod")...)
 	assert.Equal(t, exitOK, r.code, r.err)
+}
+
+func TestInspectSaysHowToUnbindAQueueWithoutConsumers(t *testing.T) {
+	t.Parallel()
+	s := newJournalFixture(t, "--queue-type=quorum")
+	s.do("declare --consumer mailer=mail --consumer notifier=digest")
+	s.do("publish mail 0s --body x")
+	const unbind = "unbind mailer ladder-retry.mailer mail"
+	assert.Contains(t, strings.Join(strings.Fields(s.awaitOutput("inspect", "mailer stands still").out), " "), unbind)
+	assert.Empty(t, s.do("verify").out)
+	assert.Contains(t, s.do(unbind).err, "a running consumer binds")
+	assert.NotContains(t, s.do("inspect").out, "unbind")
 }
 
 func TestUnbindNamesADestinationThatWasNotBound(t *testing.T) {

@@ -30,7 +30,12 @@ func (r *inspection) queueProblems(o *overview.Overview) (all []ops.Finding) {
 	var backlogs []ops.Finding
 	for _, q := range o.Queues {
 		if q.StandsStill() {
-			all = append(all, describeTrouble(q, hasJournal, now))
+			f := describeTrouble(q, hasJournal, now)
+			if bound := boundDestinations(r.Report, q.Queue); q.Trouble() == overview.NoConsumer && len(bound) > 0 {
+				f.Remedy += " If the queue was renamed or retired, its messages may be copies of another queue's. In that case, run " +
+					commandline.For("unbind", append([]string{q.Queue}, bound...)...) + " instead, and see docs/changes.md."
+			}
+			all = append(all, f)
 		} else if q.Trouble() != "" {
 			backlogs = append(backlogs, describeTrouble(q, hasJournal, now))
 		}
