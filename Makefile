@@ -42,6 +42,7 @@ LONG += ShortLivedQueuesAndAKilledBroker MoveKilledAgainAndAgain InspectAFullQue
 LONG += InspectStuckDeadLetters AlertsKnowWhatRabbitMQExports AlertsFireAndStaySilent AlarmLeavesNoHeldMessageOnItsWay
 LONG += Control ControlOfACluster PagesKeepNoBodies StopForAnHour Outage LateMessage
 LONG += WhenWillTheBacklogBeGone PageShowsABlockedLevel AlarmEndsAScan ScanWaitsForABurstBetweenLevels
+LONG += ChangeConvertsAQueue ChangeRenamesAQueue ChangeRetiresAQueue ChangeMovesToAnotherBroker
 LONG_PATTERN := TestFault($(subst $() ,|,$(LONG)))\b
 
 # The packages with tests that make test runs on a broker.

@@ -106,7 +106,7 @@ func (d *diagnosis) checkDestinationQueue(name string) {
 	d.checkRunning(object, q, effect)
 	if d.ladder.Config().QueueType == ladder.Quorum && d.snapshot.Broker.Nodes() > 1 && q.Type == "classic" && q.Durable && !q.Exclusive && !strings.Contains(name, canaryQueueInfix) {
 		d.add(Warning, ClassicInCluster, object, "It is a classic queue, so it is down whenever its node is."+effect,
-			isolate+"A quorum queue survives the loss of a node. RabbitMQ cannot change the type of a queue, so declare a new one and bind that.")
+			isolate+"A quorum queue survives the loss of a node. RabbitMQ cannot change the type of a queue, so replace it as docs/changes.md describes.")
 	}
 	if d.ladder.Config().QueueType == ladder.Classic && q.Type == "quorum" {
 		d.add(Warning, ClassicWithQuorum, object, "It is a quorum queue, but the ladder's are classic. Messages that fall due for it while the broker restarts are lost.",
