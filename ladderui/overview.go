@@ -103,7 +103,7 @@ func errNoLadder(report *ops.Report) error {
 	}
 	for _, sibling := range report.Siblings {
 		err = fmt.Errorf("%w. There is %s, with %s parked: see %s", err, sibling.Name, humanize.Optional(sibling.Parking.Ready),
-			commandline.Complete("`ladder ui`", sibling.Ladder))
+			commandline.CompleteExplicitly("`ladder ui`", sibling.Ladder))
 	}
 	return err
 }

@@ -129,7 +129,7 @@ func TestParkedMessagesOfASibling(t *testing.T) {
 	l, err := ladder.New(ladder.Config{Unit: time.Minute, Levels: 4})
 	require.NoError(t, err)
 	s.serve(s.operator.For(l), nil)
-	s.open("", false).sees("There is ladder.3x1m, with 2 parked: see ladder --unit 1m0s --levels 3 ui")
+	s.open("", false).sees("There is ladder.3x1m, with 2 parked: see ladder --unit 1m0s --levels 3 --name ladder --queue-type quorum ui")
 
 	require.NoError(t, s.operator.For(l).Declare(testwait.Context(t)))
 	s.serve(s.operator.For(l), nil)

@@ -57,7 +57,7 @@ func (d *diagnosis) checkOrphanedHolding() {
 		}
 		d.add(Error, HoldingOrphaned, "ladder "+l.String(),
 			"It was removed except for its holding queues, probably by an older version of ladder. "+content+" that cannot be delivered.",
-			commandline.Complete("Run `ladder declare`, and `ladder bind` for each destination. Then run `ladder parking replay` for messages that were parked in the meantime.", l))
+			commandline.CompleteExplicitly("Run `ladder declare`, and `ladder bind` for each destination. Then run `ladder parking replay` for messages that were parked in the meantime.", l))
 	}
 	if d.hasOrphanedHolding() {
 		add(d.ladder)

@@ -236,7 +236,7 @@ func (d *diagnosis) checkSiblings() {
 // stoppedNotes returns lines for Report.Notes about the stopped messages of l and its siblings.
 // These are not findings, because an operator has stopped the messages on purpose.
 func stoppedNotes(l *ladder.Ladder, r *Report) (notes []string) {
-	add := func(l *ladder.Ladder, n *int64, isDeclared bool) {
+	add := func(l *ladder.Ladder, n *int64, isDeclared bool, complete func(string, *ladder.Ladder) string) {
 		if n == nil || *n == 0 {
 			return
 		}
@@ -244,11 +244,11 @@ func stoppedNotes(l *ladder.Ladder, r *Report) (notes []string) {
 		if !isDeclared {
 			advice += " The ladder is missing, so run `ladder declare` and bind its queues before a replay."
 		}
-		notes = append(notes, fmt.Sprintf("%s has %s. %s", l, humanize.Count(int(*n), "stopped message"), commandline.Complete(advice, l)))
+		notes = append(notes, fmt.Sprintf("%s has %s. %s", l, humanize.Count(int(*n), "stopped message"), complete(advice, l)))
 	}
-	add(l, r.Stopped, r.Parking.Exists)
+	add(l, r.Stopped, r.Parking.Exists, commandline.Complete)
 	for _, sibling := range r.Siblings {
-		add(sibling.Ladder, sibling.Stopped, sibling.Parking.Exists)
+		add(sibling.Ladder, sibling.Stopped, sibling.Parking.Exists, commandline.CompleteExplicitly)
 	}
 	return notes
 }

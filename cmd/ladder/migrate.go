@@ -363,7 +363,7 @@ func (c *migrateCommand) finish(
 	switch {
 	case result.Holding > 0:
 		fmt.Fprintf(stdio.err, "%s stays with its bindings. Run the same command again when its holding queues are empty. %s\n",
-			old, commandline.Complete("See `ladder inspect`.", old))
+			old, commandline.CompleteExplicitly("See `ladder inspect`.", old))
 		return err
 	case exitCode(err) == exitFindings:
 		fmt.Fprintf(stdio.err, "%s is not empty. Bind the missing destinations in %s, replay or drop the parked messages and the stopped ones, "+
@@ -380,7 +380,7 @@ func copyJournal(ctx context.Context, from, to *ops.Operator, stdio streams) err
 	old := from.Ladder()
 	if _, err := from.CopyJournal(ctx, to); err != nil {
 		fmt.Fprintf(stdio.err, "%s stays with its journal, because the notes were not copied. Run the same command again. %s\n",
-			old, commandline.Complete("To give the notes up, run `ladder remove`.", old))
+			old, commandline.CompleteExplicitly("To give the notes up, run `ladder remove`.", old))
 		return err
 	}
 	fmt.Fprintf(stdio.err, "The notes of %s are copied into %s.\n", old.JournalStream(), to.Ladder().JournalStream())

@@ -25,10 +25,31 @@ var (
 func WithoutPrefixes(text string) string { return commandOrPrefix.ReplaceAllString(text, "$1") }
 
 // Complete adds the flags that select the given ladder to each `ladder ...` command in a text.
-func Complete(text string, l *ladder.Ladder) string {
+func Complete(text string, l *ladder.Ladder) string { return addFlags(text, Flags(l)) }
+
+// CompleteExplicitly is like [Complete], but also adds the name, size and queue type if they are
+// the defaults. Use it for another ladder than the one that the user's environment may describe.
+func CompleteExplicitly(text string, l *ladder.Ladder) string {
+	flags, c := Flags(l), l.Config()
+	if c.Format != ladder.FormatLadder {
+		return addFlags(text, flags) // another --format discards the environment's values
+	}
+	add := func(flag string, isOmitted bool) {
+		if isOmitted {
+			flags += flag + " "
+		}
+	}
+	add("--name "+c.Name, c.Name == ladder.DefaultName)
+	add("--unit "+c.Unit.String(), c.Unit == ladder.DefaultUnit)
+	add(fmt.Sprint("--levels ", c.Levels), c.Levels == ladder.DefaultLevels)
+	add("--queue-type "+string(c.QueueType), c.QueueType == ladder.Quorum)
+	return addFlags(text, flags)
+}
+
+func addFlags(text, flags string) string {
 	return commandPattern.ReplaceAllStringFunc(text, func(command string) string {
 		if rest, ok := strings.CutPrefix(command, "`ladder "); ok {
-			return "`ladder " + Flags(l) + rest
+			return "`ladder " + flags + rest
 		}
 		return command
 	})

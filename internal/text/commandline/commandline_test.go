@@ -65,3 +65,16 @@ func TestFromNow(t *testing.T) {
 		assert.Equal(t, want, commandline.FromNow(d))
 	}
 }
+
+func TestCompleteExplicitly(t *testing.T) {
+	t.Parallel()
+	for want, config := range map[string]ladder.Config{
+		"`ladder --name ladder --unit 1s --levels 25 --queue-type quorum ui`": {},
+		"`ladder --queue-type classic --name shop --levels 3 --unit 1s ui`":   {Name: "shop", Levels: 3, QueueType: ladder.Classic},
+		"`ladder --format celery ui`":                                         {Format: ladder.FormatCelery},
+	} {
+		l, err := ladder.New(config)
+		require.NoError(t, err)
+		assert.Equal(t, want, commandline.CompleteExplicitly("`ladder ui`", l))
+	}
+}

@@ -85,7 +85,7 @@ func TestFaultInspectCountsHeldMessages(t *testing.T) {
 	for _, from := range []*site{s, sibling} {
 		found := from.findsSaying(ops.HoldingOrphaned, "ladder "+s.ladder.String(), "3 messages")
 		assert.Equal(t, ops.Error, found.Severity)
-		assert.Regexp(t, "`ladder "+holdingFlag+"(--levels 4 |--unit 10m\\S* ){2}declare`", found.Remedy)
+		assert.Regexp(t, "`ladder "+holdingFlag+"(--levels 4 |--unit 10m\\S* ){2}--name ladder --queue-type quorum declare`", found.Remedy)
 	}
 	require.ErrorContains(t, unmanaged.Verify(testwait.Context(t), ops.Error), string(ops.HoldingOrphaned))
 	s.declare()
