@@ -16,6 +16,7 @@ type findingsPage struct {
 	Findings      []finding
 	More          int // number of findings that are not shown
 	Notes, Unseen []string
+	Stranded      string // one of Notes
 }
 
 // A finding is a problem from an inspection, with the buttons and links that help to fix it.
@@ -98,7 +99,7 @@ func newFindings(report *ops.Report, timers []finding, queues []queue, mayChange
 		}
 		last = append(last, f)
 	}
-	return findingsPage{Findings: slices.Concat(first, timers, last), Notes: report.Notes, Unseen: report.Unseen}
+	return findingsPage{Findings: slices.Concat(first, timers, last), Notes: report.Notes, Unseen: report.Unseen, Stranded: report.Stranded}
 }
 
 func (f finding) isAboutMessages() bool {

@@ -144,6 +144,19 @@ func TestParkedMessagesOfASibling(t *testing.T) {
 	page.sees("belongs to another ladder")
 }
 
+func TestOverviewNamesALadderWithStrandedMessages(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	l, err := ladder.New(ladder.Config{Name: "checkout", Levels: 1})
+	require.NoError(t, err)
+	require.NoError(t, s.operator.For(l).Declare(testwait.Context(t)))
+	require.NoError(t, s.channel().Publish("", l.ParkingQueue(), false, false, amqp.Publishing{}))
+	page := s.open("", false)
+	page.reloadUntil("checkout.1x1s has 0 waiting and 1 parked")
+	page.sees("--from-name checkout")
+	page.until("No problems found", false)
+}
+
 func TestExplain(t *testing.T) {
 	t.Parallel()
 	o := unreachable(t, ladder.Config{})

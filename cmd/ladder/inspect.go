@@ -74,6 +74,8 @@ func (c *inspectCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 // maxQueueProblems limits the paragraphs of "inspect" about queues that stand still or lag.
 const maxQueueProblems = 10
 
+var strandedVerdict = cell{text: "No problems were found in this ladder, but messages are stranded in another.", style: warn}
+
 // printVerdict prints what is wrong, or that all is well.
 func printVerdict(out io.Writer, l *ladder.Ladder, r inspection) {
 	printHeadline(out, r.Report)
@@ -94,8 +96,12 @@ func printVerdict(out io.Writer, l *ladder.Ladder, r inspection) {
 	}
 	printProblems(out, r.Findings[firstWarning:], unseen)
 	if len(r.Findings)+len(queues)+len(timers)+len(unseen) == 0 {
+		verdict := cell{text: "All is well.", style: good}
+		if r.Stranded != "" {
+			verdict = strandedVerdict
+		}
 		fmt.Fprintln(out)
-		printWrapped(out, "", "", cell{text: "All is well.", style: good})
+		printWrapped(out, "", "", verdict)
 	}
 	if r.Timers != nil && len(timers)+len(r.Timers.unseen()) == 0 {
 		fmt.Fprintln(out, "\nTimers and schedules were checked too, and have no problems.")

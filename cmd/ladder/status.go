@@ -117,6 +117,15 @@ func (s *status) addUnreadFailures() {
 	s.addUnreadQueues("which failed queue belongs to %s. Only the total counts those in --failed-queues", func(q ops.ConsumerQueue) bool { return missing[ladder.FailedQueue(q.Queue)] })
 }
 
+// notes describes the stopped and the stranded messages, which don't change the exit code.
+func (s *status) notes() []string {
+	notes := overview.StoppedNotes(s.ladder, s.Report)
+	if s.Stranded != "" {
+		notes = append(notes, s.Stranded)
+	}
+	return notes
+}
+
 // An exchangeStatus counts the due messages in the entry queue of a user's exchange.
 type exchangeStatus struct {
 	Exchange string `json:"exchange"`

@@ -53,7 +53,7 @@ func newStatusJSON(s *status) statusJSON {
 	shown := statusJSON{
 		Ladder: s.Ladder, VHost: s.VHost, Taken: s.Taken, Delayed: s.totals.Delayed, Parked: s.totals.Parked, Queues: []queueJSON{},
 		Problems: append([]ops.Finding{}, s.problems...), Unseen: append([]string{}, s.allUnseen()...), Reasons: []reasonJSON{}, Entry: s.exchange(),
-		Stopped: s.Stopped, Notes: overview.StoppedNotes(s.ladder, s.Report),
+		Stopped: s.Stopped, Notes: s.notes(),
 	}
 	for _, q := range s.totals.Queues {
 		row := queueJSON{ConsumerQueue: q.ConsumerQueue, State: q.State().Name, DrainedAt: q.DrainedAt(), Failed: q.Failed, Hold: q.Hold, HeldKeys: q.Keys, BusyKeys: q.Busy}

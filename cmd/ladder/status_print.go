@@ -84,6 +84,8 @@ func (s *status) printRows(out io.Writer, rows statusRows, isBrief bool) error {
 	unseen := strings.Join(s.allUnseen(), "; ")
 	switch {
 	case len(s.problems) > 0:
+	case s.Stranded != "":
+		printWrapped(out, "", "", strandedVerdict)
 	case unseen != "":
 		printWrapped(out, "", "", cell{text: "No problems were found in the parts that could be checked."})
 	case slices.ContainsFunc(s.totals.Queues, func(q overview.Queue) bool { return q.Retrying > 0 }):
@@ -96,7 +98,7 @@ func (s *status) printRows(out io.Writer, rows statusRows, isBrief bool) error {
 	if unseen != "" {
 		printWrapped(out, "", "  ", cell{text: "? ", style: warn}, cut("Not seen: "+unseen))
 	}
-	for _, note := range overview.StoppedNotes(s.ladder, s.Report) {
+	for _, note := range s.notes() {
 		printWrapped(out, "", "  ", cell{text: "NOTE: " + note})
 	}
 	fmt.Fprintln(out)

@@ -63,12 +63,15 @@ func For(verb string, arguments ...string) string {
 	return "`" + suggest.Program{}.Command(verb, arguments...) + "`"
 }
 
-// Migrate returns the command that replaces a ladder with another of the same name. The command
-// describes only the old ladder; call [Complete] to add the flags of the new ladder. ok is false if
-// the new ladder has a shorter maximum delay.
+// Migrate returns the command that replaces a ladder with another. The command describes only the
+// old ladder; call [Complete] to add the flags of the new ladder. ok is false if the new ladder has
+// a shorter maximum delay.
 func Migrate(from, to *ladder.Ladder) (command string, ok bool) {
 	c := from.Config()
 	command = fmt.Sprintf("ladder migrate --from-levels %d", c.Levels)
+	if c.Name != to.Config().Name {
+		command += " " + suggest.Flag("--from-name", c.Name)
+	}
 	if c.Unit != to.Config().Unit {
 		command += " --from-unit " + c.Unit.String()
 	}

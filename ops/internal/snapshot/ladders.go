@@ -12,6 +12,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
@@ -20,6 +21,7 @@ import (
 type Ladders struct {
 	Others   []string // the names of the other ladders, such as "ladder.25x1s"
 	Siblings []Sibling
+	Stranded []Stranded
 	// Shared lists, for each queue bound to our ladder, the other ladders that it is also bound to.
 	Shared        map[string][]string
 	EntryMessages map[string]int64 // by ladder: messages buffered in front of the consumers' queues
@@ -48,7 +50,8 @@ func (s *Snapshot) isListed(queue string) bool {
 	return slices.ContainsFunc(s.Ladders.listed, func(q management.Queue) bool { return q.Name == queue })
 }
 
-// readOtherLadders fills Others, Siblings and Shared. It finds ladders by their parking queues.
+// readOtherLadders fills Others, Siblings, Stranded and Shared. It finds ladders by their parking
+// queues.
 func readOtherLadders(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	s.Ladders.Siblings = findSiblings(client, s)
 	ours := s.DeliveryBindings(client.Ladder)
@@ -60,6 +63,9 @@ func readOtherLadders(ctx context.Context, client *broker.Client, s *Snapshot) e
 		}
 		s.Ladders.Others = append(s.Ladders.Others, other)
 		theirs, err := client.Management.BindingsFrom(ctx, client.VHost, other+".delivery")
+		if err == nil && len(theirs) == 0 {
+			s.addStranded(client, q)
+		}
 		if err == nil {
 			theirs, _, err = FollowPresence(ctx, client, other, theirs)
 		}
@@ -76,6 +82,30 @@ func readOtherLadders(ctx context.Context, client *broker.Client, s *Snapshot) e
 	return nil
 }
 
+// Stranded counts the messages of a ladder that has another name than ours, and no bound queue.
+type Stranded struct {
+	Ladder          *ladder.Ladder
+	Parked, Waiting int64
+}
+
+// addStranded counts the messages of a ladder without bindings. It uses only the statistics,
+// because counting another team's queues by AMQP could be refused, or time out and cause a finding.
+func (s *Snapshot) addStranded(client *broker.Client, parking management.Queue) {
+	l, ok := otherLadderOf(client, parking)
+	if !ok || l.Config().Name == client.Ladder.Config().Name {
+		return
+	}
+	found := Stranded{Ladder: l, Parked: optional.OrZero(parking.Messages), Waiting: s.HeldMessages(l)}
+	for _, q := range s.Ladders.listed {
+		if strings.HasPrefix(q.Name, l.String()+".level-") {
+			found.Waiting += optional.OrZero(q.Messages)
+		}
+	}
+	if found.Parked+found.Waiting > 0 {
+		s.Ladders.Stranded = append(s.Ladders.Stranded, found)
+	}
+}
+
 // A Sibling is a ladder with the same name as ours, but another unit or number of levels.
 type Sibling struct {
 	Ladder          *ladder.Ladder
@@ -88,9 +118,10 @@ type Sibling struct {
 // holding queues that still have messages. The policies must have been read before.
 func findSiblings(client *broker.Client, s *Snapshot) (siblings []Sibling) {
 	for _, q := range s.Ladders.listed {
-		l, ok := siblingOfQueue(client, q)
+		l, ok := otherLadderOf(client, q)
 		switch {
-		case !ok || slices.ContainsFunc(siblings, func(found Sibling) bool { return found.Ladder.String() == l.String() }):
+		case !ok || l.Config().Name != client.Ladder.Config().Name:
+		case slices.ContainsFunc(siblings, func(found Sibling) bool { return found.Ladder.String() == l.String() }):
 		case q.Name == l.ParkingQueue():
 			siblings = append(siblings, Sibling{Ladder: l, Parked: q.Ready, UnsafeToRead: s.UnsafeToRead(q)})
 		case !s.isListed(l.ParkingQueue()) && (s.HeldMessages(l) > 0 || q.Name == l.StoppedQueue()):
@@ -100,17 +131,18 @@ func findSiblings(client *broker.Client, s *Snapshot) (siblings []Sibling) {
 	return siblings
 }
 
-// siblingOfQueue returns the sibling ladder that a listed queue belongs to.
-func siblingOfQueue(client *broker.Client, q management.Queue) (*ladder.Ladder, bool) {
+// otherLadderOf returns the ladder that a listed queue belongs to, unless that ladder is ours.
+func otherLadderOf(client *broker.Client, q management.Queue) (*ladder.Ladder, bool) {
 	name := strings.TrimSuffix(q.Name, path.Ext(q.Name))
 	if !client.Format.ConfigurableSize || name == client.Ladder.String() {
 		return nil, false
 	}
 	config := client.Ladder.Config()
 	config.QueueType, config.Journal = cmp.Or(ladder.QueueType(q.Type), config.QueueType), false
-	shape, unit := strings.TrimPrefix(name, config.Name+"."), ""
+	shape, unit := path.Ext(name), ""
+	config.Name = strings.TrimSuffix(name, shape)
 	// The comparison of names below catches parse errors.
-	_, _ = fmt.Sscanf(shape, "%dx%s", &config.Levels, &unit)
+	_, _ = fmt.Sscanf(shape, ".%dx%s", &config.Levels, &unit)
 	config.Unit, _ = time.ParseDuration(unit)
 	l, err := ladder.New(config)
 	return l, err == nil && l.String() == name
