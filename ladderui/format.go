@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/optional"
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 )
@@ -27,6 +28,7 @@ var templateFuncs = template.FuncMap{
 	"short":    formatShortTime,
 	"plain":    errorText,
 	"shorten":  humanize.Shorten,
+	"key":      overview.QuoteKey,
 	"escape":   url.QueryEscape, // for form values, because browsers would change unescaped line breaks
 	"parts":    splitText,
 	"random":   rand.Text,

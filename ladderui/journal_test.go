@@ -168,6 +168,22 @@ func TestQueueThatHoldsBack(t *testing.T) {
 	page.sees("billing is holding back since", "the bank is closed. It probes again at", "billing\tholding back since") // by the script
 }
 
+func TestOverviewNamesTheKeysThatFail(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.withJournal()
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: "hooks"}))
+	keys := []string{"<b>&\n", "<b>&\n", "", strings.Repeat("k", 255), "y", "z"}
+	s.store("hooks", len(keys), func(i int, p *amqp.Publishing) {
+		p.Headers = amqp.Table{ladder.HeaderFailureQueue: "hooks", ladder.HeaderFailureReason: "mailbox full", ladder.HeaderFailureKey: keys[i]}
+	})
+	page := s.open("", false)
+	page.reloadUntil("and 2 more keys")
+	page.sees(`key "<b>&\n" 2`, `key "" 1`, "k…k")
+	page.click(`//a[starts-with(., 'key "<b>')]`)
+	page.sees(`Only the key "<b>&\n"`, "2 messages")
+}
+
 func TestHeldKeys(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
@@ -193,7 +209,8 @@ func TestHeldKeys(t *testing.T) {
 
 	page := s.open("", false)
 	page.reloadUntil("257 held keys")
-	page.sees("Consumers hold back 257 keys.", `hooks has 1 busy key, with about 2,000 messages waiting in the ladder: "<b>bb`, "2,000 for busy keys")
+	page.sees(`Consumers hold back 257 keys: "" in hooks, "<b>bold</b>\x1b[2J\u202e" in hooks, "kk`, `k" in hooks, and 254 more.`,
+		`hooks has 1 busy key, with about 2,000 messages waiting in the ladder: "<b>bb`, "2,000 for busy keys")
 	page.until("holding back", false)
 	page.until("No problems found", false)
 	page.click(`//a[.="See the keys"]`)

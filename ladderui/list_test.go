@@ -167,14 +167,15 @@ func TestClickingAKeySelectsExactlyItsMessages(t *testing.T) {
 		}
 		return n
 	})
-	for _, list := range []string{"messages?queue=mailer.failed", "retrying", "history"} {
+	// "retrying" also has a table of reasons, which links to three of the keys.
+	for list, inReasons := range map[string][]string{"messages?queue=mailer.failed": nil, "retrying": {"id-0", "id-2", "id-3"}, "history": nil} {
 		links := a.find(list, `<a href="([^"]*)">key `)
-		require.Len(t, links, len(keys), list)
+		require.Len(t, links, len(keys)+len(inReasons), list)
 		var all []string
 		for _, link := range links {
 			all = append(all, a.find(link, `(id-\d)</(?:a|label)>`)...)
 		}
-		assert.ElementsMatch(t, []string{"id-0", "id-1", "id-2", "id-3"}, all, list)
+		assert.ElementsMatch(t, append(inReasons, "id-0", "id-1", "id-2", "id-3"), all, list)
 	}
 	_, text := a.ask(http.MethodGet, "confirm?queue=mailer.failed&do=drop&for-key=", nil)
 	assert.Contains(t, text, "Drop 1 message of")

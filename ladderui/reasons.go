@@ -3,6 +3,7 @@ package ladderui
 import (
 	"cmp"
 	"html/template"
+	"strconv"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/overview"
@@ -66,4 +67,13 @@ func (r *reasonRow) ValueLink(v overview.Value) template.URL {
 		return r.FailedLink(v.Text)
 	}
 	return r.RetryingLink(v.Text)
+}
+
+// KeyLink is like ValueLink, but for a customer key.
+func (r *reasonRow) KeyLink(k overview.Value) template.URL {
+	page, queue := "retrying", r.Queue
+	if 2*k.Failed >= k.Messages {
+		page, queue = "messages", r.FailedQueue
+	}
+	return pageURL(page, "queue", queue, "group", r.ID, "for-key", strconv.Quote(k.Text))
 }

@@ -91,7 +91,7 @@ func printQueueGroups(ctx context.Context, flags *ladderFlags, out io.Writer, o 
 
 func printGroups(out io.Writer, kind string, groups []overview.Group, note func(overview.Group) string) error {
 	columns := []column{{title: "all messages by " + kind, minWidth: reasonColumn.minWidth}, countColumn("messages", 0), {title: "first", minor: 1}, {title: "last", minor: 2}}
-	return printLargest(out, columns, groups, func(g overview.Group) ([]any, string) {
-		return []any{reasonCell(g.Label), humanize.Number(g.Messages), timeIfKnown(g.First), timeIfKnown(g.Last)}, note(g)
+	return printLargest(out, columns, groups, func(g overview.Group) ([]any, []string) {
+		return []any{reasonCell(g.Label), humanize.Number(g.Messages), timeIfKnown(g.First), timeIfKnown(g.Last)}, []string{note(g)}
 	})
 }

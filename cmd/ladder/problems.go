@@ -76,15 +76,11 @@ func describeTrouble(q overview.Queue, hasJournal bool, now time.Time) ops.Findi
 }
 
 func describeHeldKeys(q overview.Queue, now time.Time) ops.Finding {
-	const maxNamed = 3
 	var named []string
-	for _, k := range q.Keys[:min(len(q.Keys), maxNamed)] {
-		named = append(named, fmt.Sprintf("%q (next probe %s, held since %s)", k.Key, describeProbe(k.Hold, now).text, formatShortTime(k.Since)))
+	for _, k := range q.Keys[:min(len(q.Keys), overview.MaxNamedKeys)] {
+		named = append(named, fmt.Sprintf("%s (next probe %s, held since %s)", overview.QuoteKey(k.Key), describeProbe(k.Hold, now).text, formatShortTime(k.Since)))
 	}
-	if more := q.HeldKeys - len(named); more > 0 {
-		named = append(named, "and "+humanize.Number(more)+" more")
-	}
-	problem := fmt.Sprintf("%s holds back %s: %s.", q.Queue, humanize.Count(q.HeldKeys, "key"), strings.Join(named, ", "))
+	problem := fmt.Sprintf("%s holds back %s: %s.", q.Queue, humanize.Count(q.HeldKeys, "key"), overview.ListKeys(named, q.HeldKeys))
 	if len(q.Keys) == 1 {
 		problem += " Last error: " + cmp.Or(q.Keys[0].LastError, q.Keys[0].Reason)
 	}

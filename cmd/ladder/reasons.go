@@ -17,10 +17,10 @@ const maxReasons = 10
 var reasonColumn = column{title: "reason", minWidth: 48}
 
 // printReasons prints a table of reasons. The hosts or other frequent values of a reason stand
-// below it.
+// below it, and so do its customer keys.
 func printReasons(out io.Writer, reasons []*overview.Reason, hasJournal, hasFailed bool) error {
 	columns := []column{reasonColumn, {title: "queue", minWidth: 12}, countColumn("retrying", 0), countColumn("failed", 0), countColumn("attempts", 2), {title: "since", minor: 1}}
-	return printNotedRows(out, columns, reasons, func(r *overview.Reason) ([]any, string) {
+	return printNotedRows(out, columns, reasons, func(r *overview.Reason) ([]any, []string) {
 		note := describeValues(r.Values)
 		if r.Retrying+r.Failed == 0 {
 			note = humanize.Count(r.Attempts, "failed attempt") + " in the last hour"
@@ -28,7 +28,7 @@ func printReasons(out io.Writer, reasons []*overview.Reason, hasJournal, hasFail
 		return []any{
 			reasonCell(r.Label), r.Queue, countIfKnown(r.Retrying, hasJournal), countIfKnown(r.Failed, hasFailed && !r.Ungrouped),
 			countIfKnown(r.Attempts, hasJournal), timeIfKnown(r.Since),
-		}, note
+		}, []string{note, describeKeys(r)}
 	})
 }
 
@@ -37,13 +37,13 @@ func printRetryReasons(out io.Writer, r journalView) error {
 	reasons := overview.Reasons(overview.SummarizeJournal(r.Journal, r.query, func(ops.Note) {}), r.At, nil, nil)
 	reasons = slices.DeleteFunc(reasons, func(r *overview.Reason) bool { return r.Retrying == 0 })
 	columns := []column{reasonColumn, nameColumn("queue", 0), countColumn("retrying", 0), {title: "since", minor: 1}}
-	return printLargest(out, columns, reasons, func(r *overview.Reason) ([]any, string) {
-		return []any{reasonCell(r.Label), r.Queue, humanize.Number(r.Retrying), timeIfKnown(r.Since)}, describeValues(r.Values)
+	return printLargest(out, columns, reasons, func(r *overview.Reason) ([]any, []string) {
+		return []any{reasonCell(r.Label), r.Queue, humanize.Number(r.Retrying), timeIfKnown(r.Since)}, []string{describeValues(r.Values), describeKeys(r)}
 	})
 }
 
 // printLargest is like printNotedRows, but stops after maxReasons rows.
-func printLargest[T any](out io.Writer, columns []column, list []T, row func(T) (cells []any, note string)) error {
+func printLargest[T any](out io.Writer, columns []column, list []T, row func(T) (cells []any, notes []string)) error {
 	err := printNotedRows(out, columns, list[:min(len(list), maxReasons)], row)
 	if len(list) > maxReasons {
 		fmt.Fprintf(out, "and %d more\n", len(list)-maxReasons)
@@ -51,24 +51,26 @@ func printLargest[T any](out io.Writer, columns []column, list []T, row func(T) 
 	return err
 }
 
-// printNotedRows prints an empty line and a table. Each row can have a note below it.
-func printNotedRows[T any](out io.Writer, columns []column, list []T, row func(T) (cells []any, note string)) error {
+// printNotedRows prints an empty line and a table. Each row can have notes below it.
+func printNotedRows[T any](out io.Writer, columns []column, list []T, row func(T) (cells []any, notes []string)) error {
 	if len(list) == 0 {
 		return nil
 	}
 	var text strings.Builder
-	t, notes := newTable(redirect(out, &text), "", columns...), []string{""} // the heading has no note
+	t, notes := newTable(redirect(out, &text), "", columns...), [][]string{nil} // the heading has no note
 	for _, value := range list {
-		cells, note := row(value)
+		cells, below := row(value)
 		t.row(cells...)
-		notes = append(notes, escapeControls(note, ""))
+		notes = append(notes, below)
 	}
 	err := t.Flush()
 	fmt.Fprintln(out)
 	for i, line := range slices.Collect(strings.Lines(text.String())) {
 		fmt.Fprint(unescaped(out), line)
-		if notes[i] != "" {
-			printWrapped(out, "  ", "  ", cell{text: notes[i], short: truncate(notes[i], 2*t.screen.width)})
+		for _, note := range notes[i] {
+			if note = escapeControls(note, ""); note != "" {
+				printWrapped(out, "  ", "  ", cell{text: note, short: truncate(note, 2*t.screen.width)})
+			}
 		}
 	}
 	return err
@@ -84,6 +86,18 @@ func describeValues(values []overview.Value) string {
 		texts = append(texts, text)
 	}
 	return strings.Join(texts, ", ")
+}
+
+func describeKeys(r *overview.Reason) string {
+	if len(r.Keys) == 0 {
+		return ""
+	}
+	var named []string
+	for _, k := range r.Keys {
+		named = append(named, overview.QuoteKey(k.Text)+" ("+humanize.Number(k.Messages)+")")
+	}
+	total := len(r.Keys) + r.MoreKeys
+	return humanize.Count(total, "key") + ": " + overview.ListKeys(named, total)
 }
 
 func timeIfKnown(t time.Time) cell {

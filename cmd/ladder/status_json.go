@@ -47,6 +47,8 @@ type reasonJSON struct {
 	Attempts *int             `json:"attempts"`
 	Since    time.Time        `json:"since,omitzero"`
 	Values   []overview.Value `json:"values,omitempty"`
+	Keys     []overview.Value `json:"keys,omitempty"`
+	MoreKeys int              `json:"more_keys,omitempty"`
 }
 
 func newStatusJSON(s *status) statusJSON {
@@ -72,7 +74,7 @@ func newStatusJSON(s *status) statusJSON {
 }
 
 func newReasonJSON(s *status, r *overview.Reason) reasonJSON {
-	shown := reasonJSON{Reason: r.Label, Queue: r.Queue, Since: r.Since, Values: r.Values}
+	shown := reasonJSON{Reason: r.Label, Queue: r.Queue, Since: r.Since, Values: r.Values, Keys: r.Keys, MoreKeys: r.MoreKeys}
 	if s.journal != nil {
 		shown.Retrying, shown.Attempts = &r.Retrying, &r.Attempts
 	}

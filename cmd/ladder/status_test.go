@@ -205,6 +205,23 @@ func TestStatusAndInspectFitTheTerminal(t *testing.T) {
 	}
 }
 
+func TestStatusNamesTheKeysThatFail(t *testing.T) {
+	t.Parallel()
+	s, all := statusOf(t, 5, "hooks"), overview.GroupSet{}
+	for _, key := range []string{"acme", "acme", "", "\x1b[2J\n `ladder " + strings.Repeat("k", 200), "y", "z"} {
+		all.Add(overview.FailedMessage(&ladder.Delivery{Failure: &ladder.Failure{Reason: "mailbox full", Key: key, HasKey: true}}))
+	}
+	s.groups.byQueue["hooks-000.failed"] = all.Sorted()
+	s = newStatus(s.ladder, s.inspection, s.groups, "")
+	text := printOnTerminal(t, func(out io.Writer) { require.NoError(t, s.print(out, false)) })
+	assertFits(t, text, 80)
+	assert.Less(t, strings.Count(text, "\n"), 24, text)
+	assert.Regexp(t, `(?s)\n  5 keys: "acme" \(2\), "" \(1\), "\\x1b.*k…k+"\s+\(1\),\s+and\s+2\s+more\n`, text)
+	shown, err := json.Marshal(newStatusJSON(s).Reasons[0])
+	require.NoError(t, err)
+	assert.Regexp(t, `"keys":\[\{"text":"acme","messages":2\}.*k{200}.*"more_keys":2`, string(shown))
+}
+
 func TestStatusNamesWhatItHasNotRead(t *testing.T) {
 	t.Parallel()
 	s := statusOf(t, 5, "hooks")

@@ -36,6 +36,7 @@ type Message struct {
 	First, Last    time.Time
 
 	hosts, words []string // the variable parts of Reason, which Label omits
+	keys         []string // the customer key, if the message has one
 }
 
 // FailedMessage describes a message of a failed queue.
@@ -43,6 +44,9 @@ func FailedMessage(d *ladder.Delivery) Message {
 	m := Message{Attempts: d.Attempt, Size: len(d.Body), First: table.Timestamp(d.Timestamp), Last: table.Timestamp(d.Timestamp)}
 	if d.Failure != nil {
 		m.Reason, m.First, m.Last = humanize.Shorten(d.Failure.Reason, 1<<10), d.Failure.First, d.Failure.Last
+		if d.Failure.HasKey {
+			m.keys = []string{humanize.Shorten(d.Failure.Key, maxLabelBytes)}
+		}
 	}
 	general, words := cause.Of(m.Reason)
 	label, hosts := cause.WithoutHosts(general)
@@ -72,8 +76,8 @@ type Group struct {
 	// Values lists the most frequent of the hosts or variable words in the reasons.
 	Values []Value
 
-	common       string // see [cause.Common]
-	hosts, words valueCounter
+	common             string // see [cause.Common]
+	hosts, words, keys valueCounter
 }
 
 // GroupID returns a group's ID for URLs. The prefix "g" distinguishes it from the purely
@@ -105,6 +109,7 @@ func (all GroupSet) Add(m Message) {
 	}
 	g.hosts.add(m.hosts, 1, m.First)
 	g.words.add(m.words, 1, time.Time{})
+	g.keys.add(m.keys, 1, time.Time{})
 }
 
 // Sorted returns the groups with their Values, the largest first.

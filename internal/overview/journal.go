@@ -35,9 +35,9 @@ type reasonKey struct{ queue, label string }
 
 // A retryGroup counts the waiting retries of a group.
 type retryGroup struct {
-	messages     int
-	common       string // see [cause.Common]
-	hosts, words valueCounter
+	messages           int
+	common             string // see [cause.Common]
+	hosts, words, keys valueCounter
 }
 
 // A streak is a series of failed attempts without a long gap. It ends when there has been no
@@ -101,6 +101,9 @@ func (d *Journal) addRetry(n ops.Note, p parsedCause) {
 			key := streakKey{reasonKey{n.Queue, p.label}, host}
 			d.streaks[key] = streak{maxRetryDelay: max(wait, d.streaks[key].maxRetryDelay)}
 		}
+	}
+	if n.HasKey {
+		g.keys.add([]string{n.Key}, 1, time.Time{})
 	}
 	g.hosts.add(p.hosts, 1, time.Time{})
 	if len(p.hosts) == 0 && n.Reason != n.Cause && g.messages <= MaxGroupedMessages {

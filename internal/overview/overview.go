@@ -43,7 +43,7 @@ func New(report *ops.Report, d *Journal, stats map[string]ops.Backlog, onlyQueue
 		ready += optional.OrZero(q.Ready)
 		o.HeldKeys += q.HeldKeys
 		if q.Busy.Waiting > 0 {
-			o.Busy = append(o.Busy, DescribeBusyKeys(q.Queue, q.Busy, 3))
+			o.Busy = append(o.Busy, DescribeBusyKeys(q.Queue, q.Busy, MaxNamedKeys))
 		}
 		o.SomeUncounted = o.SomeUncounted || q.Ready == nil
 		if q.Stats != nil {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/rabbitladder/ladder"
@@ -191,11 +190,8 @@ func DescribeBusyKeys(queue string, b ops.BusyKeys, limit int) string {
 		named = append(named, fmt.Sprintf("%q (%s)", k.Key, humanize.Number(k.Waiting)))
 	}
 	keys := len(b.Keys) + b.MoreKeys
-	if more := keys - len(named); more > 0 {
-		named = append(named, "and "+humanize.Number(more)+" more")
-	}
 	return fmt.Sprintf("%s has %s, with about %s waiting in the ladder: %s.",
-		queue, humanize.Count(keys, "busy key"), humanize.Count(b.Waiting, "message"), strings.Join(named, ", "))
+		queue, humanize.Count(keys, "busy key"), humanize.Count(b.Waiting, "message"), ListKeys(named, keys))
 }
 
 // urgency is a sort key that is higher for queues that need attention. Its second element orders

@@ -26,11 +26,15 @@ type Reason struct {
 	Attempts int
 	Since    time.Time
 	Values   []Value
+	// Keys are the customer keys with the most retrying and failed messages. MoreKeys counts the
+	// others, up to maxValues.
+	Keys     []Value
+	MoreKeys int
 
-	key          reasonKey
-	common       string // see [cause.Common]
-	failed       Group
-	hosts, words valueCounter
+	key                reasonKey
+	common             string // see [cause.Common]
+	failed             Group
+	hosts, words, keys valueCounter
 }
 
 // Reasons says why messages fail, the most common reason first. It combines the journal's waiting
@@ -47,6 +51,11 @@ func Reasons(d *Journal, since time.Time, failed map[string][]Group, queues []op
 		r.Label, r.Values = cmp.Or(r.common, r.Label), mostFrequent(r.hosts, r.words, r.Retrying+r.Failed)
 		for i, v := range r.Values {
 			r.Values[i].Failed = max(r.failed.hosts[v.Text].Messages, r.failed.words[v.Text].Messages)
+		}
+		r.Keys = largest(slices.Collect(maps.Values(r.keys)), MaxNamedKeys)
+		r.MoreKeys = len(r.keys) - len(r.Keys)
+		for i, k := range r.Keys {
+			r.Keys[i].Failed = r.failed.keys[k.Text].Messages
 		}
 		if d != nil {
 			r.setStart(d)
@@ -80,6 +89,7 @@ func (all reasonSet) addRetries(d *Journal) {
 		r := all.getOrAddByKey(key)
 		r.Retrying, r.common = g.messages, g.common
 		r.hosts.merge(g.hosts)
+		r.keys.merge(g.keys)
 		r.words.merge(g.words)
 	}
 }
@@ -117,6 +127,7 @@ func (all reasonSet) addFailed(failed map[string][]Group, queues []ops.ConsumerQ
 				r.words.merge(g.words)
 			}
 			r.hosts.merge(g.hosts)
+			r.keys.merge(g.keys)
 		}
 	}
 	for _, r := range all {

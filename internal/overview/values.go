@@ -9,7 +9,7 @@ import (
 )
 
 // A Value counts the messages whose error text contains a certain value. A value is a variable
-// part of the text, such as a host name.
+// part of the text, such as a host name. In Reason.Keys, it is a customer key.
 type Value struct {
 	Text     string    `json:"text"`
 	Messages int       `json:"messages"`
@@ -60,10 +60,15 @@ func mostFrequent(hosts, words valueCounter, messages int) []Value {
 	if len(all) == 0 {
 		all = slices.DeleteFunc(slices.Collect(maps.Values(words)), func(v Value) bool { return v.Messages < max(2, messages/10) })
 	}
+	return largest(all, maxShownValues)
+}
+
+// largest sorts the values, and returns the n with the most messages.
+func largest(all []Value, n int) []Value {
 	slices.SortFunc(all, func(a, b Value) int {
 		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Text, b.Text))
 	})
-	return slices.Clone(all[:min(len(all), maxShownValues)])
+	return slices.Clone(all[:min(len(all), n)])
 }
 
 // earlier returns the earlier of two times, ignoring a zero time.
