@@ -8,6 +8,9 @@ import "time"
 const (
 	// A consumer may defer deferralBurst messages at once, and then one per deferralInterval.
 	deferralBurst, deferralInterval = 10_000, 4 * time.Millisecond
+	// The messages of a key whose speed is unknown return this far apart, so that deferring them
+	// again uses only half of that rate.
+	unknownInterval = 2 * deferralInterval
 
 	maxDeferral  = 5*time.Minute - time.Second // the second is for rounding up to the ladder's unit
 	minSpread    = 4 * time.Second             // over which messages return if a key's speed stays unknown
@@ -30,33 +33,77 @@ func (l *deferralLimiter) backoff(now time.Time) time.Duration {
 	return time.Duration(used * used * used * float64(maxDeferral))
 }
 
-// chooseDeferral returns how long a message of this key waits in the ladder. The key's messages
-// return one interval apart, or at random times if the interval is 0. g.mu must be locked.
-func (g *Gate) chooseDeferral(k *keyState, interval time.Duration, now time.Time) time.Duration {
-	if now.Sub(k.deferredUntil) > minSpread {
-		k.deferredSince = now
+// deferBusy returns how long a message of a healthy key waits in the ladder. The key's messages
+// return one interval apart, on the assumption that it keeps sharing the handlers with the same
+// number of keys. If those keys have too little work for that, the messages return sooner. g.mu
+// must be locked.
+func (g *Gate) deferBusy(k *keyState, interval time.Duration, keys int, now time.Time) time.Duration {
+	age, backoff := g.countDeferral(k, now)
+	longest, untilIdle := min(g.longestDeferral(), lookahead(age, backoff)), g.forecast.untilIdle(now)
+	delay, ok := k.reserve(now, interval, min(longest, untilIdle))
+	if !ok { // the message is scheduled again when it returns
+		delay = min(g.jitter(longest), untilIdle)
 	}
-	g.deferrals.fullAt = now.Add(g.deferrals.debt(now) + deferralInterval)
-	age, backoff, longest := now.Sub(k.deferredSince), g.deferrals.backoff(now), min(maxDeferral, g.config.Horizon)
-	var untilProbe, spread time.Duration
-	if interval == 0 {
-		interval, spread, age = 2*deferralInterval, max(min(minSpread, 4*age), backoff), min(age, now.Sub(k.progressAt))
+	// The interval errs on the short side, which matters because other replicas take some of the
+	// returning messages. That margin costs deferrals, so it is dropped when they become scarce.
+	work := interval / time.Duration(keys)
+	if backoff > time.Second {
+		work = max(work, k.callTime/time.Duration(g.keys.concurrency))
 	}
+	g.forecast.add(now, delay, work)
+	return k.recordDeferral(now, delay)
+}
+
+// deferAtRandom is like deferBusy, for a key whose speed is unknown because the key is new, stalled
+// or held back. Its messages return at random times, and more rarely the longer that lasts.
+func (g *Gate) deferAtRandom(k *keyState, now time.Time) time.Duration {
+	age, backoff := g.countDeferral(k, now)
+	age = min(age, now.Sub(k.progressAt))
+	spread, longest, untilProbe := max(min(minSpread, age), backoff), g.longestDeferral(), time.Duration(0)
 	if b := &k.breaker; b.tripped() {
 		age, untilProbe = now.Sub(b.trippedAt), max(b.nextProbeAt.Sub(now), 0)
 		if spread = max(spread, minSpread, age/4); untilProbe < longest {
 			longest -= untilProbe
 		}
 	}
-	// The age of the trouble limits the delay, because a deferred message cannot be called back.
-	longest = min(longest, minLookahead+age+min(backoff, minLookahead/2+age))
-	delay := max(k.scheduledUntil.Sub(now.Add(untilProbe)), 0) + interval
-	if delay > longest {
-		delay = g.jitter(longest) // the message is scheduled again when it returns
-	} else {
-		k.scheduledUntil = now.Add(untilProbe + delay)
+	longest = min(longest, lookahead(age, backoff))
+	if untilIdle := g.forecast.untilIdle(now); !k.failing() && !k.stalled(now) && !g.forecast.isEmpty() {
+		longest = min(longest, untilIdle) // a new key is probably as healthy as the others
 	}
-	delay = untilProbe + max(delay, g.jitter(min(spread, longest)))
+	delay, ok := k.reserve(now.Add(untilProbe), unknownInterval, longest)
+	if !ok {
+		delay = g.jitter(longest)
+	}
+	return k.recordDeferral(now, untilProbe+max(delay, g.jitter(min(spread, longest))))
+}
+
+// countDeferral takes a token from the limiter. It returns for how long the key has had deferred
+// messages, and the limiter's backoff.
+func (g *Gate) countDeferral(k *keyState, now time.Time) (age, backoff time.Duration) {
+	if now.Sub(k.deferredUntil) > minSpread {
+		k.deferredSince = now
+	}
+	g.deferrals.fullAt = now.Add(g.deferrals.debt(now) + deferralInterval)
+	return now.Sub(k.deferredSince), g.deferrals.backoff(now)
+}
+
+func (g *Gate) longestDeferral() time.Duration { return min(maxDeferral, g.config.Horizon) }
+
+// lookahead limits a delay by the age of the backlog, because a deferred message cannot be called
+// back.
+func lookahead(age, backoff time.Duration) time.Duration {
+	return minLookahead + age + min(backoff, minLookahead/2+age)
+}
+
+// reserve takes the next place in the key's schedule, unless that place is more than limit away.
+func (k *keyState) reserve(from time.Time, interval, limit time.Duration) (delay time.Duration, ok bool) {
+	if delay = max(k.scheduledUntil.Sub(from), 0) + interval; delay <= limit {
+		k.scheduledUntil = from.Add(delay)
+	}
+	return delay, delay <= limit
+}
+
+func (k *keyState) recordDeferral(now time.Time, delay time.Duration) time.Duration {
 	k.deferredAt, k.deferredUntil = now, now.Add(max(delay, k.deferredUntil.Sub(now)))
 	return delay
 }

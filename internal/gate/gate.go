@@ -51,6 +51,7 @@ type Gate struct {
 	queue        keyState // has the breaker for messages without keys
 	keys         keyTable
 	deferrals    deferralLimiter
+	forecast     forecast
 	holds        int           // the number of tripped breakers
 	lastProbeID  uint64        // probes are numbered from 1
 	delayedUntil time.Time     // messages that were due up to this time count as delayed by the gate

@@ -9,25 +9,35 @@ import (
 	"time"
 )
 
-// A model is a queue, a ladder and a consumer with keys, in one goroutine on a virtual clock.
+// A model is a queue, a ladder and replicas of a consumer with keys, in one goroutine on a virtual
+// clock.
 type model struct {
-	gate                  *Gate
-	scheduler             *Scheduler[*message]
-	concurrency, prefetch int
+	replicas              []*replica
+	concurrency, prefetch int // of each replica
+	random                *rand.Rand
 	// call returns how long a handler takes, and its error. Only errDown means unavailable.
-	call          func(key string) (time.Duration, error)
-	bystanderCall time.Duration
+	call           func(key string) (time.Duration, error)
+	bystanderCall  time.Duration
+	ladderLateness time.Duration
 
 	began       time.Time
 	events      events
 	lastEventID int
 	queue       []*message
-	unacked     int
+	turn        int // the replica that gets the next message, if it has room
 
 	waits     map[bool][]time.Duration // until the successful call, by message.bystander
 	lastEnd   time.Duration            // of a message that is no bystander
 	calls     []call
 	deferrals int
+}
+
+type replica struct {
+	gate      *Gate
+	scheduler *Scheduler[*message]
+	delivered []*message // not yet in the scheduler
+	unacked   int
+	wakeAt    time.Time // when it takes its next step, unless something happens to it before
 }
 
 type message struct {
@@ -74,12 +84,26 @@ func newKeyedGate(concurrency int) *Gate {
 }
 
 func newModel(concurrency, prefetch int, call func(key string) (time.Duration, error)) *model {
-	g, random := newKeyedGate(concurrency), rand.New(rand.NewPCG(1, 1))
-	g.randomBelow = func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }
-	return &model{
-		gate: g, scheduler: NewScheduler[*message](g, (prefetch-concurrency)/2), concurrency: concurrency, prefetch: prefetch,
+	m := &model{
+		concurrency: concurrency, prefetch: prefetch, random: rand.New(rand.NewPCG(1, 1)),
 		call: call, bystanderCall: 200 * time.Millisecond, began: time.Now(), waits: map[bool][]time.Duration{},
 	}
+	m.addReplica()
+	return m
+}
+
+func (m *model) addReplica() {
+	g := newKeyedGate(m.concurrency)
+	g.randomBelow = func(d time.Duration) time.Duration { return time.Duration(m.random.Int64N(int64(d))) }
+	m.replicas = append(m.replicas, &replica{gate: g, scheduler: NewScheduler[*message](g, (m.prefetch-m.concurrency)/2)})
+}
+
+// restartReplica replaces the oldest replica, which still finishes its running calls.
+func (m *model) restartReplica() {
+	old := m.replicas[0]
+	old.gate.Stop()
+	m.queue, m.replicas = slices.Concat(old.scheduler.TakeAll(), old.delivered, m.queue), m.replicas[1:]
+	m.addReplica()
 }
 
 func (m *model) now() time.Duration { return time.Since(m.began) }
@@ -114,7 +138,11 @@ func (m *model) sendBystanders(from, until, interval time.Duration) {
 
 // run ends when all messages are handled, or at the time limit.
 func (m *model) run(limit time.Duration) {
-	defer m.gate.Stop()
+	defer func() {
+		for _, r := range m.replicas {
+			r.gate.Stop()
+		}
+	}()
 	for m.now() < limit {
 		switch wait := m.dispatch(); {
 		case len(m.events) > 0 && time.Until(m.events[0].at) <= wait:
@@ -129,33 +157,58 @@ func (m *model) run(limit time.Duration) {
 	}
 }
 
-func (m *model) dispatch() (wait time.Duration) {
+// dispatch delivers messages to the replicas in turn, and returns the time until one has more to do.
+func (m *model) dispatch() time.Duration {
+	for full := 0; len(m.queue) > 0 && full < len(m.replicas); m.turn++ {
+		full++
+		if r := m.replicas[m.turn%len(m.replicas)]; r.unacked < m.prefetch {
+			r.delivered, r.unacked, r.wakeAt = append(r.delivered, m.queue[0]), r.unacked+1, time.Time{}
+			m.queue, full = m.queue[1:], 0
+		}
+	}
+	wait := UnknownWait
+	for _, r := range m.replicas {
+		if !r.wakeAt.After(time.Now()) {
+			r.wakeAt = time.Now().Add(min(m.takeSteps(r), time.Hour))
+		}
+		if r.scheduler.Len() > 0 {
+			wait = min(wait, time.Until(r.wakeAt))
+		}
+	}
+	return wait
+}
+
+func (m *model) takeSteps(r *replica) (wait time.Duration) {
 	for {
-		switch step := m.scheduler.Next(10 * time.Second); {
+		switch step := r.scheduler.Next(10 * time.Second); {
 		case step.Action == Defer:
-			m.deferrals++
-			m.republish(step.Message, step.Wait)
+			m.deferMessage(r, step.Message, step.Wait)
 		case step.Action == Start:
-			permit, _ := m.gate.Take()
-			m.handle(m.scheduler.Start(permit))
-		case step.Action == Receive && len(m.queue) > 0 && m.unacked < m.prefetch:
-			m.scheduler.Add(m.queue[0].key, m.queue[0].deferredUntil, m.queue[0])
-			m.queue = m.queue[1:]
-			m.unacked++
+			m.handle(r)
+		case step.Action == Receive && len(r.delivered) > 0:
+			r.scheduler.Add(r.delivered[0].key, r.delivered[0].deferredUntil, r.delivered[0])
+			r.delivered = r.delivered[1:]
 		default:
 			return step.Wait
 		}
 	}
 }
 
-func (m *model) republish(msg *message, delay time.Duration) {
-	const confirmTime = 10 * time.Millisecond
-	msg.deferredUntil = time.Now().Add(delay)
-	m.after(confirmTime, func() { m.unacked-- })
-	m.after((delay + time.Second - 1).Truncate(time.Second), func() { m.queue = append(m.queue, msg) })
+func (m *model) deferMessage(r *replica, msg *message, delay time.Duration) {
+	m.deferrals++
+	m.republish(r, msg, delay)
 }
 
-func (m *model) handle(msg *message, permit Permit) {
+func (m *model) republish(r *replica, msg *message, delay time.Duration) {
+	const confirmTime = 10 * time.Millisecond
+	msg.deferredUntil = time.Now().Add(delay)
+	m.after(confirmTime, func() { r.unacked-- })
+	m.after((delay+time.Second-1).Truncate(time.Second)+m.ladderLateness, func() { m.queue = append(m.queue, msg) })
+}
+
+func (m *model) handle(r *replica) {
+	permit, _ := r.gate.Take()
+	msg, permit := r.scheduler.Start(permit)
 	took, err := m.bystanderCall, error(nil)
 	if !msg.bystander {
 		took, err = m.call(msg.key)
@@ -163,24 +216,24 @@ func (m *model) handle(msg *message, permit Permit) {
 	m.calls = append(m.calls, call{msg.key, m.now(), m.now() + took})
 	m.after(took, func() {
 		defer permit.Release()
+		r.wakeAt = time.Time{}
 		permit.ReportDuration(took, err != nil && took >= time.Second)
 		switch {
 		case err == nil:
 			permit.ReportAvailable()
-			m.unacked--
+			r.unacked--
 			m.waits[msg.bystander] = append(m.waits[msg.bystander], time.Since(msg.sent)-took)
 			if !msg.bystander {
 				m.lastEnd = m.now()
 			}
 		case !errors.Is(err, errDown):
 			permit.ReportAvailable()
-			m.republish(msg, time.Second)
+			m.republish(r, msg, time.Second)
 		case permit.ReportUnavailable(fmt.Sprintf("%p", msg), 0, err):
-			m.republish(msg, time.Second)
+			m.republish(r, msg, time.Second)
 		default:
 			delay, _ := permit.Defer()
-			m.deferrals++
-			m.republish(msg, delay)
+			m.deferMessage(r, msg, delay)
 		}
 	})
 }
@@ -205,5 +258,10 @@ func (m *model) handlerTime(key string, from, until time.Duration) (sum time.Dur
 // idleTime returns for how long the handlers that busy keys may use were idle, on average, from
 // the given time until the last message was handled.
 func (m *model) idleTime(from time.Duration) time.Duration {
-	return max(m.lastEnd-from-m.handlerTime("", from, m.lastEnd)/time.Duration(m.gate.keys.share()), 0)
+	return max(m.lastEnd-from-m.handlerTime("", from, m.lastEnd)/time.Duration(len(m.replicas)*m.replicas[0].gate.keys.share()), 0)
+}
+
+// timeWithoutKeys returns how long the same calls would have taken without a pause on all handlers.
+func (m *model) timeWithoutKeys() time.Duration {
+	return m.handlerTime("", 0, m.lastEnd) / time.Duration(len(m.replicas)*m.concurrency)
 }

@@ -37,7 +37,7 @@ func (p Permit) Defer() (time.Duration, bool) {
 	}
 	p.gate.mu.Lock()
 	defer p.gate.mu.Unlock()
-	return p.gate.chooseDeferral(p.key, 0, time.Now()), true
+	return p.gate.deferAtRandom(p.key, time.Now()), true
 }
 
 // Yield reports whether the message with this id should leave the probe to its key's other

@@ -116,7 +116,7 @@ func (s *Scheduler[T]) Next(maxWait time.Duration) Step[T] {
 	switch lead := s.fastUntil.Sub(now); {
 	case q != nil:
 		q.key.mayYield = true
-		delay := g.chooseDeferral(q.key, s.interval(q.key, now), now)
+		delay := s.chooseDeferral(q.key, now)
 		return Step[T]{Action: Defer, Message: s.remove(q, i), Wait: delay}
 	case g.keys.free() == 0 && lead > 0: // looking ahead would only slow the handlers down
 		return Step[T]{Action: Sleep, Wait: min(wait, lead), Changed: g.changedChannel()}
@@ -223,6 +223,13 @@ func (s *Scheduler[T]) mustShrink(q *keyQueue[T], now time.Time) bool {
 	// a whole unit together, and the key would idle without them.
 	wait := time.Duration(len(q.messages)) * s.interval(q.key, now)
 	return wait == 0 || q.key.failing() || now.Add(wait).Sub(q.messages[len(q.messages)-1].deferredUntil) > s.gate.config.Unit+time.Second/2
+}
+
+func (s *Scheduler[T]) chooseDeferral(k *keyState, now time.Time) time.Duration {
+	if interval := s.interval(k, now); interval > 0 {
+		return s.gate.deferBusy(k, interval, len(s.queues), now)
+	}
+	return s.gate.deferAtRandom(k, now)
 }
 
 // interval returns the time between two calls of a busy key, or 0 if there is no telling. It counts

@@ -53,6 +53,23 @@ func TestBurstOfANewKeyLeavesNoHandlerIdle(t *testing.T) {
 	})
 }
 
+func TestUnequalKeysLoseLittleSpeed(t *testing.T) {
+	t.Parallel()
+	for _, messages := range []int{600, 6000} {
+		synctest.Test(t, func(t *testing.T) {
+			random := rand.New(rand.NewPCG(2, 2))
+			m := newModel(10, 100, func(string) (time.Duration, error) { return time.Duration(1e8 + random.Int64N(2e8)), nil })
+			for customers := rand.NewZipf(random, 1.1, 2, 299); len(m.queue) < messages; {
+				m.enqueue(fmt.Sprint(customers.Uint64()))
+			}
+			m.run(time.Hour)
+			require.Len(t, m.waits[false], messages)
+			assert.Less(t, m.lastEnd.Seconds()/m.timeWithoutKeys().Seconds(), 1.2)
+			assert.Less(t, m.deferrals, 3*messages)
+		})
+	}
+}
+
 func TestBurstsDoNotDelayOtherKeys(t *testing.T) {
 	t.Parallel()
 	for _, keys := range []int{1, 3, 9} {
@@ -280,7 +297,7 @@ func TestBacklogStaysInTheQueueIfAllKeysAreDown(t *testing.T) {
 		m.run(20 * time.Second)
 		assert.InDelta(t, 10_000+20*250, m.deferrals, 10)
 		assert.Greater(t, len(m.queue), 14_000)
-		assert.True(t, m.gate.CausedDelay(m.began), "the backlog must not be logged as late")
+		assert.True(t, m.replicas[0].gate.CausedDelay(m.began), "the backlog must not be logged as late")
 	})
 }
 

@@ -32,6 +32,7 @@ type customer struct {
 
 type day struct {
 	random      *rand.Rand
+	replicas    int
 	concurrency int
 	customers   []customer
 	order       string  // of the messages that are sent at the same time
@@ -45,9 +46,11 @@ func search(t *testing.T, check func(t require.TestingT, d *day)) {
 			t.Parallel()
 			d := &day{random: rand.New(rand.NewPCG(seed, 1))}
 			d.concurrency, d.order, d.variation = oneOf(d, 5, 10, 10, 20), oneOf(d, "in turn", "shuffled", "by customer"), oneOf(d, 0, 0.1, 0.9)
+			d.replicas = oneOf(d, 1, 1+d.random.IntN(10))
 			t.Cleanup(func() {
 				if t.Failed() {
-					t.Logf("%d handlers, %d customers %s, variation %v; the first: %+v", d.concurrency, len(d.customers), d.order, d.variation, d.customers[0])
+					t.Logf("%d replicas of %d handlers, %d customers %s, variation %v; the first: %+v",
+						d.replicas, d.concurrency, len(d.customers), d.order, d.variation, d.customers[0])
 				}
 			})
 			synctest.Test(t, func(t *testing.T) { check(t, d) })
@@ -80,6 +83,9 @@ func (d *day) start() (m *model, messages int) {
 		}
 		return time.Duration(float64(c.callTime) * (1 + d.variation*(2*d.random.Float64()-1))), nil
 	})
+	for range d.replicas - 1 {
+		m.addReplica()
+	}
 	names, most := make([]string, len(d.customers)), 0
 	for i, c := range d.customers {
 		names[i] = fmt.Sprint(i)
@@ -137,12 +143,15 @@ func TestRecoveredKeysLeaveHandlersIdleOnlyBriefly(t *testing.T) {
 		count := oneOf(d, 1, 1, 3, 2*d.concurrency)
 		c := customer{messages: between(d, 500, 15_000) / count}
 		work := between(d, 2*time.Second, 10*time.Minute)
-		c.callTime = work * time.Duration(d.concurrency) / time.Duration(c.messages*count)
+		c.callTime = work * time.Duration(d.replicas*d.concurrency) / time.Duration(c.messages*count)
 		length := between(d, time.Second, 2*time.Minute)
 		d.addTrouble(&c, oneOf(d, 0, work/2, work*9/10), length)
 		d.customers = slices.Repeat([]customer{c}, count)
 		m, messages := d.start()
 		m.bystanderCall = time.Millisecond
+		for range oneOf(d, 0, 1, d.replicas) {
+			m.after(c.troubleFrom+between(d, length/10, length), m.restartReplica)
+		}
 		m.sendBystanders(c.troubleFrom, c.troubleUntil+time.Minute, time.Second)
 		m.run(24 * time.Hour)
 		require.Len(t, m.waits[false], messages)
@@ -158,14 +167,36 @@ func TestRecoveredKeysLeaveHandlersIdleOnlyBriefly(t *testing.T) {
 func TestBacklogOfManyEqualCustomersStaysInTheQueue(t *testing.T) {
 	t.Parallel()
 	search(t, func(t require.TestingT, d *day) {
+		d.replicas = min(d.replicas, 3) // each needs a backlog of many times its prefetch, which takes long
 		count := between(d, 20*d.concurrency, 2000)
 		c := customer{messages: 2000 / count, callTime: between(d, time.Millisecond, time.Minute)}
-		d.customers, d.order = slices.Repeat([]customer{c}, count), oneOf(d, "in turn", "shuffled")
+		d.customers, d.order = slices.Repeat([]customer{c}, count*d.replicas), oneOf(d, "in turn", "shuffled")
 		m, messages := d.start()
 		m.run(24 * time.Hour)
 		require.Len(t, m.waits[false], messages)
 		assert.Less(t, m.deferrals, messages/10)
-		withoutKeys := m.handlerTime("", 0, m.lastEnd)/time.Duration(d.concurrency) + c.callTime
+		withoutKeys := m.timeWithoutKeys() + c.callTime
 		assert.Less(t, m.lastEnd, withoutKeys+withoutKeys/20)
+	})
+}
+
+// The customers' sizes follow Zipf's law: a few are large, and most are small.
+func TestBacklogOfUnequalCustomersLeavesNoHandlerIdle(t *testing.T) {
+	t.Parallel()
+	search(t, func(t require.TestingT, d *day) {
+		callTime := between(d, 20*time.Millisecond, 2*time.Second)
+		d.customers = slices.Repeat([]customer{{callTime: callTime}}, between(d, 5, 1000))
+		sizes := rand.NewZipf(d.random, oneOf(d, 1.1, 1.1, 2), 2, uint64(len(d.customers)-1))
+		for range between(d, 300*d.replicas, 4000) {
+			d.customers[sizes.Uint64()].messages++
+		}
+		m, messages := d.start()
+		m.run(24 * time.Hour)
+		require.Len(t, m.waits[false], messages)
+		limit := 2*time.Second + 2*callTime // a trip through the ladder, and the first and last calls
+		if d.replicas > 1 {
+			limit += 10 * time.Second // one may defer more than its part, and plans only for its own handlers
+		}
+		assert.Less(t, m.idleTime(0), limit)
 	})
 }
