@@ -39,6 +39,7 @@ type Scheduler[T any] struct {
 type keyQueue[T any] struct {
 	key      *keyState // keeps the key's speed known while the keyTable has forgotten the key
 	messages []*waiting[T]
+	deferred bool // it has given up a message, which a slow broker can return long after its due time
 }
 
 type waiting[T any] struct {
@@ -115,7 +116,7 @@ func (s *Scheduler[T]) Next(maxWait time.Duration) Step[T] {
 	}
 	switch lead := s.fastUntil.Sub(now); {
 	case q != nil:
-		q.key.mayYield = true
+		q.key.mayYield, q.deferred = true, true
 		delay := s.chooseDeferral(q.key, now)
 		return Step[T]{Action: Defer, Message: s.remove(q, i), Wait: delay}
 	case g.keys.free() == 0 && lead > 0: // looking ahead would only slow the handlers down
@@ -163,7 +164,7 @@ func (s *Scheduler[T]) survey() time.Time {
 }
 
 func (q *keyQueue[T]) usesLadder(now time.Time) bool {
-	return q.key.deferredUntil.After(now) || !q.messages[0].deferredUntil.IsZero()
+	return q.deferred || q.key.deferredUntil.After(now) || !q.messages[0].deferredUntil.IsZero()
 }
 
 // nextToStart returns the queue whose key has the best claim and may start a handler, or nil.

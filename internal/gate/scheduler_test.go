@@ -100,6 +100,19 @@ func TestManyBusyKeysLeaveAHandlerForOthers(t *testing.T) {
 	}
 }
 
+// The deferred messages are due, but a slow broker has not delivered them yet.
+func TestKeysStayBusyWhileTheirMessagesAreLate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newModel(5, 50, takes(5*time.Second))
+		m.ladderLateness, m.bystanderCall = time.Minute, time.Millisecond
+		m.send(400, 8)
+		m.sendBystanders(3*time.Second, 4*time.Second, time.Second)
+		m.run(5*time.Second + 1)
+		assert.Equal(t, "bystander 4", m.calls[5].key)
+	})
+}
+
 func TestFourHandlersAllWorkForBusyKeys(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
