@@ -23,6 +23,20 @@ const (
 	maxCrowd        = 500                   // limits the time for a step, which looks at all waiting keys
 )
 
+// These are percentages of a Scheduler's buffer, which has room for twice its capacity.
+const (
+	// The waiting keys are a crowd if there are more than this many. Most keys then have a single
+	// message in the buffer, so deferring would only rotate the backlog. For comparison, 100 messages
+	// drawn at random from 100 customers have about 63 different keys.
+	crowdBegins = 70
+	// The number of keys varies by chance, and each end of a crowd defers many messages. A crowd
+	// therefore ends only at a lower number.
+	crowdEnds = 60
+	// A healthy key's first deferral waits until the buffer is this full, because only then can the
+	// keys be counted. The last places may never fill: retries and unsent acks use the prefetch too.
+	nearlyFull = 94
+)
+
 // A Scheduler keeps the messages that a subscription has received, by customer key. It decides
 // which starts next, and which is deferred so that the broker can deliver others. T is the type of
 // a message. A Scheduler is not safe for concurrent use. Dropping it leaves nothing behind in the
@@ -49,7 +63,8 @@ type waiting[T any] struct {
 
 // NewScheduler returns a scheduler that defers above capacity messages, and can keep twice as many.
 func NewScheduler[T any](g *Gate, capacity int) *Scheduler[T] {
-	return &Scheduler[T]{gate: g, capacity: capacity, crowd: min(max(capacity*7/5, g.config.Concurrency-1), maxCrowd)}
+	crowd := min(max(2*capacity*crowdBegins/100, g.config.Concurrency-1), maxCrowd)
+	return &Scheduler[T]{gate: g, capacity: capacity, crowd: crowd}
 }
 
 // Add adds a message. deferredUntil is zero unless the message returns from a deferral.
@@ -159,7 +174,7 @@ func (s *Scheduler[T]) survey() time.Time {
 		work := time.Duration(len(q.messages)-1) * cmp.Or(k.callTime, assumedCallTime)
 		k.busy = k.failing() || !s.crowded && (work > maxLightWork || k.stalled(now) || q.usesLadder(now))
 	}
-	s.crowded = ordinary > s.crowd || s.crowded && ordinary > s.crowd*6/7
+	s.crowded = ordinary > s.crowd || s.crowded && ordinary > s.crowd*crowdEnds/crowdBegins
 	return now
 }
 
@@ -218,7 +233,7 @@ func (s *Scheduler[T]) mustShrink(q *keyQueue[T], now time.Time) bool {
 	case len(q.messages) == 1 && s.gate.keys.free() == 0, !q.key.failing() && (s.crowded || s.fastUntil.After(now)):
 		return false
 	case !q.key.failing() && !q.usesLadder(now): // the keys may still turn out to be a crowd
-		return s.length > s.capacity*15/8
+		return s.length > 2*s.capacity*nearlyFull/100
 	}
 	// A message that has returned stays if it can start on time. The ladder returns the messages of
 	// a whole unit together, and the key would idle without them.
