@@ -211,6 +211,9 @@ func (s *Scheduler[T]) rank(q *keyQueue[T], now time.Time) []float64 {
 func (s *Scheduler[T]) nextToDefer(now time.Time, maxWait time.Duration) (longest *keyQueue[T], index int, wait time.Duration) {
 	if wait = maxWait; s.length > s.capacity && !s.crowded {
 		wait = min(wait, recheckInterval)
+		if s.fastUntil.After(now) { // otherwise each step could follow a start, and none would defer
+			wait = min(wait, s.fastUntil.Sub(now))
+		}
 	}
 	for _, q := range s.queues {
 		if q.key.busy {

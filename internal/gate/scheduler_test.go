@@ -84,6 +84,20 @@ func TestBurstsDoNotDelayOtherKeys(t *testing.T) {
 	}
 }
 
+// A call ends every few milliseconds, but deferring is still several times as fast.
+func TestBurstOfQuickCallsIsDeferred(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		random := rand.New(rand.NewPCG(1, 1))
+		m := newModel(10, 100, func(string) (time.Duration, error) { return time.Duration(15e6 + random.Int64N(30e6)), nil })
+		m.bystanderCall = time.Millisecond
+		m.send(5000, 1)
+		m.sendBystanders(3*time.Second, 15*time.Second, 100*time.Millisecond)
+		m.run(time.Hour)
+		assert.Less(t, m.bystandersWait(100), 2*time.Second)
+	})
+}
+
 func TestManyBusyKeysLeaveAHandlerForOthers(t *testing.T) {
 	t.Parallel()
 	for _, keys := range []int{10, 20, 40, 60} {
