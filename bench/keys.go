@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -27,6 +28,21 @@ type trouble struct {
 	outage  time.Duration // for how long three customers fail
 	// The busy customers send burst messages at once, in turn.
 	busy, burst int
+	unequal     bool // the burst follows Zipf's law instead: a few customers are large, and most are small
+}
+
+// burstCustomers returns the customer of each message of the burst.
+func (t trouble) burstCustomers() []string {
+	customers := make([]string, t.burst)
+	zipf := rand.NewZipf(rand.New(rand.NewPCG(2, 2)), 1.1, 2, uint64(max(t.busy-1, 0)))
+	for i := range customers {
+		customer := i % t.busy
+		if t.unequal {
+			customer = int(zipf.Uint64())
+		}
+		customers[i] = fmt.Sprint("burst ", customer)
+	}
+	return customers
 }
 
 // A customersRun is one consumer under one trouble.
@@ -49,7 +65,9 @@ func keys(ctx context.Context, l *lab) (*section, error) {
 		{name: "three fail for a minute", healthy: 700, outage: time.Minute},
 		{name: "one sends 2,000 at once", healthy: 700, busy: 1, burst: 2000},
 		{name: "twenty send 100 each", healthy: 700, busy: 20, burst: 2000},
+		{name: "twenty unequal ones send 2,000", healthy: 700, busy: 20, burst: 2000, unequal: true},
 		{name: "one sends 2,000, alone", busy: 1, burst: 2000},
+		{name: "300 unequal ones send 2,000, alone", busy: 300, burst: 2000, unequal: true},
 	})
 	s := &section{
 		title: "Many customers in one queue",
@@ -67,14 +85,21 @@ func keys(ctx context.Context, l *lab) (*section, error) {
 			t.rows = append(t.rows, r.row())
 			l.say("%q", r.row())
 		}
-		goal := target{what: of.name + ": p99 without a key to p99 with one", got: plain.wait(0.99) / keyed.wait(0.99), want: 50}
-		if of.healthy == 0 {
-			goal = target{what: of.name + ": speed with a key to speed without", got: plain.lastHandled.Seconds() / keyed.lastHandled.Seconds(), want: 0.8}
-		}
-		s.targets = append(s.targets, goal)
+		s.targets = append(s.targets, keyed.targets(plain)...)
 	}
 	s.tables = []table{t}
 	return s, nil
+}
+
+// targets compares a run with a key to the same run without one.
+func (r *customersRun) targets(plain *customersRun) []target {
+	if r.healthy == 0 {
+		return []target{{what: r.name + ": time with a key to time without", got: r.lastHandled.Seconds() / plain.lastHandled.Seconds(), want: 1.2, atMost: true}}
+	}
+	return []target{
+		{what: r.name + ": p99 without a key to p99 with one", got: plain.wait(0.99) / r.wait(0.99), want: 50},
+		{what: r.name + ": p99 with a key, ms", got: r.wait(0.99), want: 1000, atMost: true},
+	}
 }
 
 func (r *customersRun) wait(p float64) float64 {
@@ -126,10 +151,7 @@ func (r *customersRun) sendAndWait(ctx context.Context, ch *amqp.Channel) error 
 	r.mu.Lock()
 	r.began = time.Now()
 	r.mu.Unlock()
-	customers, sent := make([]string, 0, r.burst), 0
-	for i := range r.burst {
-		customers = append(customers, fmt.Sprint("burst ", i%r.busy))
-	}
+	customers, sent := r.burstCustomers(), 0
 	for i, tick := 0, time.Tick(healthyInterval); ctx.Err() == nil; i++ {
 		if i < r.healthy {
 			customers = append(customers, fmt.Sprint("#", i%198))
