@@ -455,3 +455,61 @@ func TestDeferralsOfALargeBacklogAreLimited(t *testing.T) {
 		}
 	})
 }
+
+func TestOutageCostsAMessageOneAttempt(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		w := newWebhooks(b, ladder.ConsumerConfig{Retry: ladder.FixedSteps{time.Second}}, time.Hour)
+		w.send("ann", 1)
+		for range 100 { // says nothing about the other key
+			w.send("healthy", 1)
+			b.Advance(time.Second)
+		}
+		b.Drain()
+		require.Len(t, w.handled["ann"], 1)
+		assert.Equal(t, 2, w.handled["ann"][0].attempt)
+	})
+}
+
+func TestOutageOfAKeyKeepsNoRetry(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		w := newWebhooks(b, ladder.ConsumerConfig{Retry: ladder.NoRetry{}}, time.Hour)
+		w.send("ann", 1)
+		b.Drain()
+		assert.Equal(t, 1, w.calls)
+		assert.Len(t, b.Failed("work"), 1)
+	})
+}
+
+func TestBadMessageOfAWorkingKeyUsesItsAttempts(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		w := newWebhooks(b, ladder.ConsumerConfig{}, 0)
+		b.Enqueue("work", amqp.Publishing{MessageId: "bad", Body: []byte("ann")})
+		for range 2 * 700 {
+			b.Advance(time.Second / 2)
+			w.send("ann", 1)
+		}
+		assert.Len(t, b.Failed("work"), 1)
+		assert.Len(t, w.deliveries["bad"], 10)
+	})
+}
+
+// Each delivery gets a new key, so the consumer knows as little as a replica that has just started.
+func TestSparedMessageFailsInTheEnd(t *testing.T) {
+	t.Parallel()
+	for maxAge, want := range map[time.Duration]time.Duration{0: 24 * time.Hour, time.Hour: time.Hour} {
+		run(t, func(t *testing.T, b *laddertest.Broker) {
+			newKey := func(d *ladder.Delivery) string { return strconv.FormatUint(d.DeliveryTag, 10) }
+			w := newWebhooks(b, ladder.ConsumerConfig{Key: newKey, MaxAge: maxAge}, 0)
+			b.Enqueue("work", amqp.Publishing{MessageId: "bad"})
+			b.Advance(want - time.Second)
+			assert.Empty(t, b.Failed("work"))
+			assert.Less(t, w.calls, 20+int(want/(149*time.Second)))
+			assert.Greater(t, w.calls, int(want/(5*time.Minute)))
+			b.Advance(20 * time.Minute)
+			assert.Len(t, b.Failed("work"), 1)
+		})
+	}
+}

@@ -22,6 +22,9 @@ type keyState struct {
 	breaker   breaker
 	idleTimer *time.Timer // calls resetIfIdle while the breaker is tripped
 
+	wasUnavailable bool
+	availableAt    time.Time // the last other result, recorded only if wasUnavailable; see Permit.Spare
+
 	running    int
 	busy       bool          // the key is failing, or has a backlog and is not part of a crowd
 	served     *float64      // the key's element of keyTable.served
@@ -131,7 +134,7 @@ func (t *keyTable) refresh(k *keyState) {
 	}
 	switch {
 	case k.running > 0 || k.breaker.tripped():
-	case k.failing() || !k.deferredUntil.IsZero():
+	case k.hung || k.wasUnavailable || !k.deferredUntil.IsZero():
 		k.idle = t.idle.PushBack(k)
 	default:
 		delete(t.byName, k.name)

@@ -71,12 +71,15 @@ func (p Permit) ReportAvailable() {
 		defer g.mu.Unlock()
 		if !p.key.breaker.tripped() {
 			p.key.breaker = breaker{}
+			if p.key.wasUnavailable {
+				p.key.availableAt = time.Now()
+			}
 		}
 		return
 	}
-	g.updateKey(p.key, func(time.Time) {
+	g.updateKey(p.key, func(now time.Time) {
 		if p.isRunningProbe() {
-			p.key.breaker = breaker{resetReason: "a probe found the dependency available"}
+			p.key.breaker, p.key.availableAt = breaker{resetReason: "a probe found the dependency available"}, now
 		}
 	})
 }
@@ -89,9 +92,30 @@ func (p Permit) ReportUnavailable(id string, wait time.Duration, cause error) (c
 		freePeriod = keyFreeAttemptsPeriod
 	}
 	g.updateKey(p.key, func(now time.Time) {
+		p.key.wasUnavailable = p.hasKey()
 		counts = !g.stopped && p.key.breaker.recordFailure(now, p.isRunningProbe(), id, wait, freePeriod, cause)
 	})
 	return counts
+}
+
+// Spare reports whether a failure is free although ReportUnavailable has counted it, and if so,
+// when to try again. first and last are the times of the message's earlier counted failures.
+//
+// A key often has a single message, which would pay for tripping the breaker of each replica, and
+// again after each restart. A further attempt therefore needs evidence that the message is at
+// fault: the key has been available since the last one.
+func (p Permit) Spare(first, last time.Time) (delay time.Duration, ok bool) {
+	age := time.Since(first)
+	if !p.hasKey() || age >= keyFreeAttemptsPeriod {
+		return 0, false
+	}
+	g := p.gate
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if p.key.availableAt.UnixMilli() > last.UnixMilli() {
+		return 0, false
+	}
+	return max(g.jitter(min(max(age, 0), g.longestDeferral())), minProbeInterval), true
 }
 
 // WasProbe reports whether the permit was a probe. Call it after ReportUnavailable.

@@ -98,3 +98,26 @@ func TestKeyKeepsCustomersApart(t *testing.T) {
 	})
 	assert.Equal(t, []string{"7", "8", "b"}, called, "a number has the same key as its text")
 }
+
+// Each of 300 customers has one message, and the dependency that they share is down for an hour.
+func TestCallsOfKeysThatShareADependency(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	for want, key := range map[int]func(*ladder.Delivery) string{130: nil, 9100: func(d *ladder.Delivery) string { return d.MessageId }} {
+		laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
+			t.Helper()
+			calls, quiet := 0, &ladder.Connection{Logger: slog.New(slog.DiscardHandler)}
+			b.Consume(ladder.ConsumerConfig{Connection: quiet, Queue: "mailer", Key: key}, func(context.Context, *ladder.Delivery) error {
+				calls++
+				return ladder.Unavailable(errNoConnection)
+			})
+			for customer := range 300 {
+				b.Enqueue("mailer", amqp.Publishing{MessageId: fmt.Sprint(customer)})
+			}
+			b.Advance(time.Hour)
+			assert.InEpsilon(t, want, calls, 0.05)
+			assert.Empty(t, b.Failed("mailer"))
+		})
+	}
+}

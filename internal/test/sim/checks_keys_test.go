@@ -64,7 +64,7 @@ func (c *checker) keyPanicked(number uint64) { c.deliveries[number].keyPanic = t
 
 func (c *checker) keyCallStarted(consumer *client, d *deliveryState) {
 	k := c.key(consumer, d.key)
-	k.running++
+	k.running, d.keyState = k.running+1, k
 	if k.running > c.scenario.keyShare() {
 		c.history.failf("the key %q runs %d handlers at once in %s", d.key, k.running, consumer.name)
 	}
@@ -113,6 +113,16 @@ func (c *checker) keyCallEnded(consumer *client, d *deliveryState, r result, wai
 		wait = max(wait, k.probeInterval)
 	}
 	k.unavailableAt, k.waits = time.Now(), append(k.waits, keyWait{time.Now(), wait, d})
+}
+
+// checkSpared checks that Unavailable uses a further attempt of a message only if its consumer has
+// found the key available since the message's last failure.
+func (c *checker) checkSpared(d *deliveryState, stored message) {
+	last, failedBefore := d.header.headers[ladder.HeaderFailureLast].(int64)
+	counted := stored.header.headers[ladder.HeaderFailureLast] != last
+	if failedBefore && counted && d.unavailable != 0 && d.keyState != nil && d.keyState.availableAt.UnixMilli() < last {
+		c.history.failf("%v used another attempt in one outage of its key", d)
+	}
 }
 
 func (c *checker) holdBegan(consumer *client, e ladder.HoldBackEvent) {

@@ -57,6 +57,7 @@ type deliveryState struct {
 	succeeded     bool
 	copyConfirmed bool
 	key           string
+	keyState      *keyState // at the consumer that has handled it, or nil
 	requeuedAt    time.Time
 }
 
@@ -129,6 +130,7 @@ func (c *checker) published(name string, err error) {
 func (c *checker) confirmed(m message) {
 	if original := c.original(m); original != nil {
 		original.copyConfirmed = true
+		c.checkSpared(original, m)
 	} else {
 		c.messages[m.body].confirmed = true
 	}

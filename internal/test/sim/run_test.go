@@ -58,7 +58,7 @@ func newSimulation(t *testing.T, sc *scenario, h *history) *simulation {
 }
 
 // simulate runs a scenario, and records it in h. Call it inside a synctest bubble.
-func simulate(t *testing.T, sc *scenario, h *history) {
+func simulate(t *testing.T, sc *scenario, h *history) *checker {
 	t.Helper()
 	s := newSimulation(t, sc, h)
 	if s.passive {
@@ -85,6 +85,7 @@ func simulate(t *testing.T, sc *scenario, h *history) {
 		stop()
 	}
 	time.Sleep(stallLimit) // synctest reports the goroutines that remain after that
+	return s.checker
 }
 
 func (s *simulation) startReplica(i int) (stop func()) {

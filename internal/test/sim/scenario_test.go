@@ -17,7 +17,7 @@ const (
 	levels       = 7 // of one second, which is enough for the longest event
 	messageCount = 60
 	longestEvent = 100 * time.Second
-	maxEvents    = 3 // besides those of addBrokerFault and addKeys
+	maxEvents    = 3 // besides those of addBrokerFault, addKeys and addSharedOutage
 	maxEventGap  = 20 * time.Second
 	maxAttempts  = len(retryDelays) + 1
 	promptly     = time.Millisecond // the confirm delay of a broker that is not slow
@@ -169,7 +169,20 @@ func newScenario(seed int) *scenario {
 			s.messages[i].handlerTime = s.messages[i].handlerTime.Round(s.handlerTime / 2)
 		}
 	}
+	if s.hasKeys() && s.rateInterval == 0 && oneIn(r, 3) {
+		s.addSharedOutage(r)
+	}
 	return s
+}
+
+// addSharedOutage lets up to ten replicas meet an outage of all keys, and restarts some during it.
+func (s *scenario) addSharedOutage(r *rand.Rand) {
+	s.replicas = max(s.replicas, 1+r.IntN(10))
+	events := []event{{kind: outage, length: longestEvent}}
+	for range r.IntN(maxEvents + 1) {
+		events = append(events, event{kind: consumerRestart, gap: upTo(r, maxEventGap), replica: r.IntN(s.replicas)})
+	}
+	s.events = append(events, s.events...)
 }
 
 // addKeys gives keys to the messages, and trouble to some of the keys.
