@@ -114,3 +114,21 @@ func TestConsumerWarnsOnceOfADestinationThatItDoesNotList(t *testing.T) {
 		})
 	}
 }
+
+func TestMissingHandlerIsNamedInTheLogAndInTheReason(t *testing.T) {
+	t.Parallel()
+	for warning, destinations := range map[string][]string{"WARN.*the Mux has no handler": nil, "WARN.*not in Destinations": {"reminder"}} {
+		runOn(t, ladder.Config{Levels: 3}, func(t *testing.T, b *laddertest.Broker) {
+			var log strings.Builder
+			connection := &ladder.Connection{Logger: slog.New(slog.NewTextHandler(&log, nil))}
+			b.Consume(ladder.ConsumerConfig{Connection: connection, Queue: "shop", Destinations: destinations, MaxAge: 10 * time.Minute}, ladder.Mux{}.Handle)
+			b.Bind("shop", "refund")
+			publishMany(t, b, "refund", 2)
+			b.Advance(9 * time.Minute)
+			assert.Regexp(t, "^.*"+warning+".*destination=refund.*\n$", log.String())
+			b.Advance(time.Minute)
+			require.Len(t, b.Failed("shop"), 2)
+			assert.Contains(t, b.Failed("shop")[0].Failure.Reason, "no handler")
+		})
+	}
+}
