@@ -237,18 +237,25 @@ func (d *diagnosis) checkSiblings() {
 // strandedNote returns Report.Stranded. It gives advice for the fullest ladder, and names the rest.
 func strandedNote(l *ladder.Ladder, all []snapshot.Stranded) string {
 	all = slices.SortedStableFunc(slices.Values(all), func(a, b snapshot.Stranded) int { return cmp.Compare(b.Parked+b.Waiting, a.Parked+a.Waiting) })
-	other := all[0]
-	rescue := commandline.CompleteExplicitly("`ladder bind QUEUE DESTINATION` and `ladder parking replay`", other.Ladder)
-	if command, ok := commandline.Migrate(other.Ladder, l); ok {
-		rescue = commandline.CompleteExplicitly(strings.TrimSuffix(command, "`")+" --switched` and `ladder parking replay`", l)
-	}
-	note := fmt.Sprintf("%s has %s waiting and %s parked messages, but no queue is bound in that ladder. "+
-		"Probably a publisher has another Config.Name than its consumer. If the messages are meant for %s, correct the publisher, then run %s.",
-		other.Ladder, humanize.Number(other.Waiting), humanize.Number(other.Parked), l, rescue)
+	note := describeStranded(l, all[0])
 	if len(all) > 1 {
-		note += " More ladders with messages but no bound queue: " + broker.Abbreviate(mapSlice(all[1:], func(s snapshot.Stranded) string { return s.Ladder.String() })) + "."
+		note += " More ladders with stranded messages: " + broker.Abbreviate(mapSlice(all[1:], func(s snapshot.Stranded) string { return s.Ladder.String() })) + "."
 	}
 	return note
+}
+
+func describeStranded(l *ladder.Ladder, other snapshot.Stranded) string {
+	if other.HasBindings { // the ladder is in use, so a migration would be bad advice
+		return fmt.Sprintf("%s has %s. Perhaps a publisher has another Config.Name than its consumer. To see their destinations, run %s.",
+			other.Ladder, humanize.Count(int(other.Parked), "parked message"), commandline.CompleteExplicitly("`ladder parking list`", other.Ladder))
+	}
+	rescue := commandline.CompleteExplicitly("`ladder bind QUEUE DESTINATION` and `ladder parking replay`", other.Ladder)
+	if command, ok := commandline.Migrate(other.Ladder, l); ok {
+		rescue = commandline.CompleteExplicitly(strings.TrimSuffix(command, "`")+" --switched`, which removes the other ladder, and `ladder parking replay`", l)
+	}
+	return fmt.Sprintf("%s has %s waiting and %s parked messages, but no queue is bound in that ladder. "+
+		"Probably a publisher has another Config.Name than its consumer. If the messages are meant for %s, correct the publisher, then run %s.",
+		other.Ladder, humanize.Number(other.Waiting), humanize.Number(other.Parked), l, rescue)
 }
 
 // stoppedNotes returns lines for Report.Notes about the stopped messages of l and its siblings.

@@ -48,6 +48,20 @@ func TestStatusNamesTheLadderOfAPublisherWithAnotherName(t *testing.T) {
 	assert.Contains(t, do("verify --no-warnings").out, "--name shop --unit 1h0m0s --levels 1 --queue-type quorum migrate --from-levels 1 --from-name checkout --switched`")
 }
 
+// A service with the wrong name can have a consumer too.
+func TestStatusNamesABoundLadderWithParkedMessages(t *testing.T) {
+	t.Parallel()
+	flags, _ := at(t)
+	do := succeeding(t, append(flags, "--levels=1"))
+	do("declare --consumer mailer=reminder")
+	do("--name checkout declare --consumer billing=invoice")
+	do("--name checkout publish reminder 0s --body x --declare")
+	eventually(t, func() bool { return strings.Contains(do("status").out, "has 1 parked message") })
+	out := do("verify --no-warnings").out
+	assert.Regexp(t, "--name checkout .*parking list`", out)
+	assert.NotContains(t, out, "migrate")
+}
+
 func TestStatusDoesNotCutTheRescueOfStrandedMessages(t *testing.T) {
 	t.Parallel()
 	s := statusOf(t, 0, "")

@@ -63,10 +63,8 @@ func readOtherLadders(ctx context.Context, client *broker.Client, s *Snapshot) e
 		}
 		s.Ladders.Others = append(s.Ladders.Others, other)
 		theirs, err := client.Management.BindingsFrom(ctx, client.VHost, other+".delivery")
-		if err == nil && len(theirs) == 0 {
-			s.addStranded(client, q)
-		}
 		if err == nil {
+			s.addStranded(client, q, len(theirs) > 0)
 			theirs, _, err = FollowPresence(ctx, client, other, theirs)
 		}
 		if err != nil && !errors.Is(err, management.ErrNotFound) {
@@ -82,26 +80,28 @@ func readOtherLadders(ctx context.Context, client *broker.Client, s *Snapshot) e
 	return nil
 }
 
-// Stranded counts the messages of a ladder that has another name than ours, and no bound queue.
+// Stranded counts the messages of a ladder that has another name than ours. Either it has no bound
+// queue, or some of its messages are parked.
 type Stranded struct {
 	Ladder          *ladder.Ladder
 	Parked, Waiting int64
+	HasBindings     bool
 }
 
-// addStranded counts the messages of a ladder without bindings. It uses only the statistics,
-// because counting another team's queues by AMQP could be refused, or time out and cause a finding.
-func (s *Snapshot) addStranded(client *broker.Client, parking management.Queue) {
+// addStranded counts the messages of another ladder. It uses only the statistics, because counting
+// another team's queues by AMQP could be refused, or time out and cause a finding.
+func (s *Snapshot) addStranded(client *broker.Client, parking management.Queue, hasBindings bool) {
 	l, ok := otherLadderOf(client, parking)
 	if !ok || l.Config().Name == client.Ladder.Config().Name {
 		return
 	}
-	found := Stranded{Ladder: l, Parked: optional.OrZero(parking.Messages), Waiting: s.HeldMessages(l)}
+	found := Stranded{Ladder: l, Parked: optional.OrZero(parking.Messages), Waiting: s.HeldMessages(l), HasBindings: hasBindings}
 	for _, q := range s.Ladders.listed {
 		if strings.HasPrefix(q.Name, l.String()+".level-") {
 			found.Waiting += optional.OrZero(q.Messages)
 		}
 	}
-	if found.Parked+found.Waiting > 0 {
+	if found.Parked > 0 || found.Waiting > 0 && !hasBindings {
 		s.Ladders.Stranded = append(s.Ladders.Stranded, found)
 	}
 }
