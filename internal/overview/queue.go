@@ -187,7 +187,7 @@ func (q Queue) WhyItStandsStill() string {
 func DescribeBusyKeys(queue string, b ops.BusyKeys, limit int) string {
 	var named []string
 	for _, k := range b.Keys[:min(len(b.Keys), limit)] {
-		named = append(named, fmt.Sprintf("%q (%s)", k.Key, humanize.Number(k.Waiting)))
+		named = append(named, fmt.Sprintf("%s (%s)", QuoteKey(k.Key), humanize.Number(k.Waiting)))
 	}
 	keys := len(b.Keys) + b.MoreKeys
 	return fmt.Sprintf("%s has %s, with about %s waiting in the ladder: %s.",
