@@ -510,8 +510,8 @@ func TestFaultChangeMovesToAnotherBroker(t *testing.T) {
 	}
 	stopOldPublisher()
 	from.follow(from.recipe("Move to another broker")[0], "--to-url", to.address, "--to-management-url", brokertest.For(t).Broker.ManagementURL())
-	stopOld()
 	stopPublisher()
 	to.hurry("mailer")
 	to.awaitAll()
+	stopOld()
 }
