@@ -67,8 +67,8 @@ func (g *Gate) deferAtRandom(k *keyState, now time.Time) time.Duration {
 		}
 	}
 	longest = min(longest, lookahead(age, backoff))
-	if untilIdle := g.forecast.untilIdle(now); !k.failing() && !k.stalled(now) && !g.forecast.isEmpty() {
-		longest = min(longest, untilIdle) // a new key is probably as healthy as the others
+	if !k.failing() && !k.stalled(now) && !g.forecast.isEmpty(now) {
+		longest = min(longest, g.forecast.untilIdle(now)) // a new key is probably as healthy as the others
 	}
 	delay, ok := k.reserve(now.Add(untilProbe), unknownInterval, longest)
 	if !ok {

@@ -19,8 +19,8 @@ func (f *forecast) add(now time.Time, delay, work time.Duration) {
 	f.seconds[i] += work
 }
 
-// untilIdle returns how soon the handlers run out of work. The work of the current second has
-// partly returned, and may be in the forecast again, so it counts as just enough for that second.
+// untilIdle returns how soon the handlers run out of work. The current second counts as full,
+// because some of its work has returned and may have been added again.
 func (f *forecast) untilIdle(now time.Time) time.Duration {
 	f.advance(now)
 	end := time.Second
@@ -30,7 +30,10 @@ func (f *forecast) untilIdle(now time.Time) time.Duration {
 	return end - now.Sub(f.start)
 }
 
-func (f *forecast) isEmpty() bool { return len(f.seconds) == 0 }
+func (f *forecast) isEmpty(now time.Time) bool {
+	f.advance(now)
+	return len(f.seconds) == 0
+}
 
 // advance forgets the seconds that are over.
 func (f *forecast) advance(now time.Time) {

@@ -22,8 +22,10 @@ type keyState struct {
 	breaker   breaker
 	idleTimer *time.Timer // calls resetIfIdle while the breaker is tripped
 
+	// availableAt is when a handler last returned anything but Unavailable. Permit.Spare needs that
+	// only for a key that was unavailable before, so other keys don't record it.
+	availableAt    time.Time
 	wasUnavailable bool
-	availableAt    time.Time // the last other result, recorded only if wasUnavailable; see Permit.Spare
 
 	running    int
 	busy       bool          // the key is failing, or has a backlog and is not part of a crowd

@@ -53,7 +53,9 @@ type Scheduler[T any] struct {
 type keyQueue[T any] struct {
 	key      *keyState // keeps the key's speed known while the keyTable has forgotten the key
 	messages []*waiting[T]
-	deferred bool // it has given up a message, which a slow broker can return long after its due time
+	// deferred means that a message of this queue was deferred. The key then stays busy, even if the
+	// broker returns that message late.
+	deferred bool
 }
 
 type waiting[T any] struct {
