@@ -188,7 +188,7 @@ type HandleEvent struct {
 	// RetryDelay is the delay before the next attempt if Outcome is OutcomeRetried.
 	RetryDelay time.Duration
 	// Postponed is true if Outcome is OutcomeRetried and the attempt did not count: after a
-	// [RetryAfter], or after [Unavailable] while the consumer holds back.
+	// [RetryAfter], after [Unavailable] during an outage, or if a [Mux] lacks the handler.
 	Postponed bool
 	// Err is what the handler returned, or a [*PanicError] if it panicked. If the handler was not
 	// called, Err is the reason, such as [ErrTooOld].

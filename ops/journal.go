@@ -64,7 +64,8 @@ const (
 	// NoteRetried means that an attempt has failed, and the message waits for the next.
 	NoteRetried NoteKind = "retried"
 	// NotePostponed means that the message waits, and the attempt was not counted. The handler
-	// returned [ladder.RetryAfter], or [ladder.Unavailable] during a [Hold].
+	// returned [ladder.RetryAfter], or [ladder.Unavailable] during an outage, or a [ladder.Mux]
+	// lacks the handler.
 	NotePostponed NoteKind = "postponed"
 	// NoteDeferred means that a retry or a replay has arrived, and now waits in the ladder because
 	// its customer key is held back or busy. It is not a failure, and [Journal.Retries] no longer

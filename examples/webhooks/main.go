@@ -77,8 +77,8 @@ func consumerConfig(rabbit *ladder.Connection) ladder.ConsumerConfig {
 		Destinations:   []string{queue},
 		Key:            customerOf,
 		HandlerTimeout: 10 * time.Second,
-		// Each replica uses up to five attempts before it holds a customer back, and does so again
-		// after a restart. So limit an event's age, and not its attempts.
+		// A customer can be gone for good, or fail on and off for hours. So limit an event's age, and
+		// not its attempts.
 		MaxAge: 24 * time.Hour,
 		Retry:  ladder.ExponentialBackoff{MaxAttempts: -1},
 	}
