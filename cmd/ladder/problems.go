@@ -31,9 +31,9 @@ func (r *inspection) queueProblems(o *overview.Overview) (all []ops.Finding) {
 	for _, q := range o.Queues {
 		if q.StandsStill() {
 			f := describeTrouble(q, hasJournal, now)
-			if bound := boundDestinations(r.Report, q.Queue); q.Trouble() == overview.NoConsumer && len(bound) > 0 {
-				f.Remedy += " If the queue was renamed or retired, its messages may be copies of another queue's. In that case, run " +
-					commandline.For("unbind", append([]string{q.Queue}, bound...)...) + " instead, and see docs/changes.md."
+			if q.Trouble() == overview.NoConsumer && len(boundDestinations(r.Report, q.Queue)) > 0 {
+				f.Remedy += " If the queue was renamed or retired, its messages may be copies of another queue's. " +
+					"In that case, run `ladder unbind` instead, as docs/changes.md describes."
 			}
 			all = append(all, f)
 		} else if q.Trouble() != "" {
