@@ -234,12 +234,14 @@ func (d *diagnosis) checkSiblings() {
 	}
 }
 
-// strandedNote returns Report.Stranded. It gives advice for the fullest ladder, and names the rest.
+// strandedNote returns Report.Stranded. It gives advice for one ladder, and names the rest. It
+// prefers a ladder without bindings, and then the fullest.
 func strandedNote(l *ladder.Ladder, all []snapshot.Stranded) string {
 	all = slices.SortedStableFunc(slices.Values(all), func(a, b snapshot.Stranded) int { return cmp.Compare(b.Parked+b.Waiting, a.Parked+a.Waiting) })
-	note := describeStranded(l, all[0])
-	if len(all) > 1 {
-		note += " More ladders with stranded messages: " + broker.Abbreviate(mapSlice(all[1:], func(s snapshot.Stranded) string { return s.Ladder.String() })) + "."
+	first := max(slices.IndexFunc(all, func(s snapshot.Stranded) bool { return !s.HasBindings }), 0)
+	note := describeStranded(l, all[first])
+	if rest := slices.Delete(all, first, first+1); len(rest) > 0 {
+		note += " More ladders with stranded messages: " + broker.Abbreviate(mapSlice(rest, func(s snapshot.Stranded) string { return s.Ladder.String() })) + "."
 	}
 	return note
 }
