@@ -22,6 +22,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
@@ -514,4 +515,21 @@ func TestFaultChangeMovesToAnotherBroker(t *testing.T) {
 	to.hurry("mailer")
 	to.awaitAll()
 	stopOld()
+}
+
+func TestRetryThatIsReplayedToAnotherQueueLeavesTheList(t *testing.T) {
+	t.Parallel()
+	s := newChangingService(t, shortLadder)
+	s.do("--journal", "declare", "--consumer=mailer=reminder")
+	s.do("unbind", "mailer", "ladder-retry.mailer")
+	config := s.ladder.Config()
+	config.Journal = true
+	s.ladder = fixture.MustLadder(t, config)
+	s.replica(ladder.ConsumerConfig{Queue: "mailer", Passive: true}, "reminder")
+	s.replica(ladder.ConsumerConfig{Queue: "notifier"}, "reminder")
+	require.NoError(t, s.publisher.Publish(t.Context(), "reminder", amqp.Publishing{MessageId: "order-17", Body: s.expect("reminder", 1, 2)}))
+	isListed := func() bool { return strings.Contains(s.do("retries", "list", "-o", "json").out, "order-17") }
+	eventually(t, isListed)
+	s.awaitAll("ladder parking replay --destination ladder-retry.mailer --to ladder-retry.notifier")
+	eventually(t, func() bool { return !isListed() })
 }
