@@ -161,17 +161,11 @@ func checkExchangeExists(ctx context.Context, on *session.Session, exchange stri
 // lookForExchange returns an error if an exchange is missing. From RabbitMQ 4.3, asking needs a
 // permission. If the user lacks it, the exchange is assumed to exist.
 func lookForExchange(ctx context.Context, on *session.Session, name string) error {
-	err := on.PipelineForQueue(ctx, name, exchangeExistsRequest(name))
+	err := on.PipelineForQueue(ctx, name, declare.ExchangeExistsRequest(name))
 	if errors.Is(session.Explain(err), ErrAccessRefused) {
 		return nil
 	}
 	return err
-}
-
-func exchangeExistsRequest(name string) session.Request {
-	return func(ch *amqp.Channel, noWait bool) error {
-		return ch.ExchangeDeclarePassive(name, "fanout", true, false, false, noWait, nil) // the broker compares only the name
-	}
 }
 
 // exchangeCheckInterval is how often a publisher checks each exchange that it has published to.
@@ -188,7 +182,7 @@ func (p *Publisher) watchExchange(exchange string) {
 	if _, watched := p.exchanges.LoadOrStore(exchange, true); watched || p.session == nil {
 		return
 	}
-	requests := []session.Request{exchangeExistsRequest(exchange)}
+	requests := []session.Request{declare.ExchangeExistsRequest(exchange)}
 	if !p.config.Passive {
 		requests = nil
 		for _, b := range p.ladder.exchangeObjects(exchange).Bindings {

@@ -115,9 +115,7 @@ func (l *Ladder) sharedEntryRequests(queue string, destinations []string) (reque
 		input = append(input, Binding{Source: l.delivery, Destination: presence, Target: ToExchange, Key: key}.request())
 		unbind = append(unbind, func(ch *amqp.Channel, _ bool) error { return ch.QueueUnbind(queue, key, l.delivery, nil) })
 	}
-	ladderExists := func(ch *amqp.Channel, noWait bool) error {
-		return ch.ExchangeDeclarePassive(l.delivery, "topic", true, false, false, noWait, nil)
-	}
+	ladderExists := declare.ExchangeExistsRequest(l.delivery)
 	declarePresence := func(ch *amqp.Channel, noWait bool) error {
 		// A broker with Mnesia forgets transient queues when it crashes, and keeps their durable
 		// exchanges. AMQP does not tell us whether the queue is transient, except by its name.

@@ -22,7 +22,7 @@ func (d *diagnosis) checkSharedEntry() {
 	}
 	const (
 		missing = "It does not exist. Messages for short-lived queues can be lost, stuck or parked."
-		remedy  = "A running consumer of a short-lived queue declares it again within a minute. Otherwise run `ladder bind` for such a queue."
+		remedy  = "A running consumer of a short-lived queue declares it again within two minutes. Otherwise run `ladder bind` for such a queue."
 	)
 	t := broker.Internals.SharedEntryObjects(d.ladder)
 	for _, e := range t.Exchanges {

@@ -14,7 +14,6 @@ import (
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/session"
-	"github.com/rabbitladder/ladder/internal/stagger"
 )
 
 // Bind routes the destinations, and the consumer's own retries, to the consumer's queue. Unless
@@ -26,6 +25,7 @@ func (b *Binder) Bind(ctx context.Context, on *session.Session, destinations []s
 }
 
 func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []string, bindEntry func(context.Context, *session.Session) error) error {
+	b.usesShared.Store(false)
 	direct, movable := b.splitDestinations(destinations)
 	// Bind the direct destinations first. They include RetryDestination, which earlier versions of
 	// this library need. A failure means that the ladder was removed, or that the user lacks
@@ -213,64 +213,6 @@ func (b *Binder) bindEach(ctx context.Context, on *session.Session, queue string
 		requests[i] = declare.BindRequest(b.ladder.DeliveryExchange(), key, queue)
 	}
 	return declare.Batch(ctx, on, "bind queue "+queue, requests, oneByOne)
-}
-
-const (
-	defaultRenewInterval = 20 * time.Second
-	// renewalCallsPerSecond limits the broker calls with which all consumers in a Group renew their
-	// bindings. With many queues or destinations, each consumer renews less often.
-	renewalCallsPerSecond = 15
-)
-
-// SetRenewInterval overrides defaultRenewInterval. Tests call it before the consumer runs.
-func (b *Binder) SetRenewInterval(d time.Duration) { b.renewInterval = d }
-
-// KeepBound binds the queue repeatedly until ctx ends, in case a binding or the whole ladder was
-// deleted. It never declares the ladder, which an operator may have removed on purpose.
-func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destinations []string, timeout time.Duration) {
-	slot := b.group.renewals.Join(b.renewalCalls(destinations))
-	defer slot.Leave()
-	for {
-		if _, ok := slot.Wait(ctx, stagger.Limit{Rate: renewalCallsPerSecond, MinRound: b.renewInterval}); !ok {
-			return
-		}
-		// Detach from ctx, because cancelling a call closes the shared connection.
-		setup, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
-		err := b.bind(setup, on, destinations, b.renewEntry)
-		cancel()
-		if ctx.Err() == nil && (err == nil || session.Refused(err) || errors.Is(err, ErrSwitching)) {
-			b.SetBindErr(err)
-		}
-	}
-}
-
-// renewalCalls returns how many calls a renewal makes if nothing is missing.
-func (b *Binder) renewalCalls(destinations []string) int {
-	const entryBindings, marks = 2, 2
-	direct, movable := b.splitDestinations(destinations)
-	calls := len(direct) + len(movable)
-	if b.ladderHasEntries() {
-		calls += entryBindings
-	}
-	if len(movable) > 0 {
-		calls += marks
-	}
-	if b.shortLived.Load() && len(movable) > 0 {
-		requests, _ := b.entries.Shared(movable)
-		calls += len(requests) - len(movable)
-	}
-	return calls
-}
-
-// renewEntry renews the entry queue's bindings, and declares that queue if it might be missing.
-func (b *Binder) renewEntry(ctx context.Context, on *session.Session) error {
-	if !b.entryExists.Load() {
-		return b.bindEntry(ctx, on)
-	}
-	name := b.names.Queue()
-	key, _ := b.ladder.BindingKey(b.entryDestination) // this destination is valid in every ladder
-	bindings := []session.Request{declare.BindRequest(b.ladder.DeliveryExchange(), key, name), declare.BindRequest(name, "", b.queue)}
-	return declare.Batch(ctx, on, "bind queue "+name, bindings, func() error { return b.bindEntry(ctx, on) })
 }
 
 // SetBindErr stores the result of binding the queue. It logs only the first of consecutive errors.

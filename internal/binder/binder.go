@@ -65,12 +65,14 @@ type Binder struct {
 	isolated            atomic.Bool // the last known state; only a guess while isolatedKnown is false
 	isolatedKnown       atomic.Bool
 	shortLived          atomic.Bool
+	usesShared          atomic.Bool // the last binding has gone through the shared entry queue, or will next time
 	sharedRefused       atomic.Bool // like entryRefused, for the shared entry queue
 	warnDirectOnce      sync.Once
 	warnNoEntryOnce     sync.Once
 	warnNotIsolatedOnce sync.Once
 
-	renewInterval time.Duration // the minimum time between two renewals of the bindings
+	checkInterval, renewInterval time.Duration
+	renewal                      Renewal
 
 	mu      sync.Mutex // guards bindErr
 	bindErr error
@@ -81,7 +83,7 @@ func New(l Ladder, queue string, group *Group, entries *Entries, hints suggest.P
 	names := entry.Of(l.String(), queue)
 	return &Binder{
 		ladder: l, queue: queue, group: group, names: names, entryDestination: names.Address(), entries: entries,
-		logger: logger, hints: hints, renewInterval: defaultRenewInterval,
+		logger: logger, hints: hints, checkInterval: defaultCheckInterval, renewInterval: defaultRenewInterval, renewal: make(Renewal, 1),
 	}
 }
 
@@ -144,9 +146,7 @@ func (b *Binder) isQueueMissing(ctx context.Context, on *session.Session) bool {
 
 // CheckEntryExists returns nil if the entry queue exists, judging by the exchange of the same name.
 func (b *Binder) CheckEntryExists(ctx context.Context, on *session.Session) error {
-	return session.Explain(on.Pipeline(ctx, func(ch *amqp.Channel, noWait bool) error {
-		return ch.ExchangeDeclarePassive(b.names.Queue(), "fanout", true, false, true, noWait, nil)
-	}))
+	return session.Explain(on.Pipeline(ctx, declare.ExchangeExistsRequest(b.names.Queue())))
 }
 
 // UseExistingEntry starts using the entry queue if it exists, for consumers that declare nothing.

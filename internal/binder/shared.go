@@ -35,6 +35,9 @@ func (b *Binder) BindUnisolated(ctx context.Context, on *session.Session, destin
 	}
 	requests, others := b.entries.Shared(destinations)
 	refusal := declare.WrapError("bind queue "+b.queue, on.Pipeline(ctx, requests...))
+	if len(requests) > 0 && (refusal == nil || errors.Is(refusal, session.ErrMissing)) {
+		b.usesShared.Store(true)
+	}
 	switch {
 	case refusal == nil && len(others) > 0:
 		return b.bindEach(ctx, on, b.queue, others)

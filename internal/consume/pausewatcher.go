@@ -21,16 +21,13 @@ import (
 // needs configure permission.
 
 const (
-	pausePollInterval = 5 * time.Second
-	// With many consumers, the poll interval grows, so that all unpaused consumers of a Connection
-	// together make pausePollsPerSecond polls. The interval never exceeds maxPausePollInterval, so
-	// that each consumer notices a pause within 20 seconds.
-	pausePollsPerSecond, maxPausePollInterval = 31.25, 16 * time.Second
-	// markPollIntervals is the number of poll intervals between two checks for the mark exchange.
-	// These checks are rare because the broker logs an error each time the mark is missing.
-	markPollIntervals = 3
-	// refusedPollIntervals is the number of poll intervals to wait after ACCESS_REFUSED.
-	refusedPollIntervals = 120
+	// pausePollInterval is the time between two checks for a pause. Each check writes to the
+	// broker's metadata store, so the interval is as long as the promised 20 seconds allow.
+	pausePollInterval = 16 * time.Second
+	// resumePollInterval is the time between two checks for the end of a pause, which only read.
+	resumePollInterval = 5 * time.Second
+	// refusedPolls is the number of polls that skip a check after ACCESS_REFUSED.
+	refusedPolls = 40
 	// If checking the hint takes longer than hintTimeout, the consumer checks the mark instead.
 	hintTimeout = 2 * time.Second
 	// defaultMaxAckDelay limits how long a subscription that is ending delays its acks.
@@ -39,12 +36,14 @@ const (
 
 // A pauseWatcher polls the broker to find out whether a queue is paused.
 type pauseWatcher struct {
-	queue                 string
-	names                 entry.Names
-	passive               bool
-	interval, maxAckDelay time.Duration
-	logger                *slog.Logger
-	program               suggest.Program
+	queue          string
+	names          entry.Names
+	passive        bool
+	pauseInterval  time.Duration
+	resumeInterval time.Duration
+	maxAckDelay    time.Duration
+	logger         *slog.Logger
+	program        suggest.Program
 	// Subscriber.Consume sets these two fields.
 	pollSlot       *stagger.Slot
 	publishSession func(context.Context) (*session.Session, error)
@@ -59,8 +58,9 @@ type pauseWatcher struct {
 
 func newPauseWatcher(config *Config) *pauseWatcher {
 	return &pauseWatcher{
-		queue: config.Queue, names: config.Names, passive: config.Passive,
-		hintInFlight: make(chan struct{}, 1), interval: pausePollInterval, maxAckDelay: defaultMaxAckDelay, logger: config.Logger, program: config.Hints,
+		queue: config.Queue, names: config.Names, passive: config.Passive, logger: config.Logger, program: config.Hints,
+		pauseInterval: pausePollInterval, resumeInterval: resumePollInterval, maxAckDelay: defaultMaxAckDelay,
+		hintInFlight: make(chan struct{}, 1),
 	}
 }
 
@@ -119,32 +119,27 @@ func (w *pauseWatcher) untilPaused(ctx context.Context, on *session.Session) (co
 	if !w.names.CanPause(on.VHost()) {
 		return context.WithCancel(ctx)
 	}
-	// The elapsed variable is the sum of the poll intervals so far. The variables nextHint and
-	// nextMark are the sums at which the hint and the mark are due to be checked again.
-	var elapsed, nextHint, nextMark time.Duration
-	var length time.Duration // the length of the current poll interval
-	wait := func(ctx context.Context) (ok bool) {
-		length, ok = w.pollSlot.Wait(ctx, stagger.Limit{Rate: pausePollsPerSecond, MinRound: w.interval, MaxRound: maxPausePollInterval})
+	wait := func(ctx context.Context) bool {
+		_, ok := w.pollSlot.Wait(ctx, stagger.Limit{MinRound: w.pauseInterval})
 		return ok
 	}
+	var poll, nextHint, nextMark int // the number of this poll, and of those that may check again
 	return cancelWhen(ctx, wait, func(ctx context.Context) bool {
-		elapsed += length
-		if elapsed >= nextHint {
+		poll++
+		if poll >= nextHint {
 			switch hinted, err := w.hintExists(ctx); {
 			case errors.Is(err, session.ErrAccessRefused):
-				nextHint = elapsed + refusedPollIntervals*w.interval
+				nextHint = poll + refusedPolls
 			case err == nil && !hinted:
 				return false
 			}
 		}
-		if elapsed+length <= nextMark { // checking the mark can wait for the next poll
+		if poll < nextMark {
 			return false
 		}
 		paused, err := w.names.Paused().Peek(ctx, on, true)
-		if err == nil {
-			nextMark = elapsed + markPollIntervals*w.interval
-		} else if w.warnIfRefused(err) {
-			nextMark = elapsed + refusedPollIntervals*w.interval
+		if w.warnIfRefused(err) {
+			nextMark = poll + refusedPolls
 		}
 		return paused
 	})
@@ -212,11 +207,12 @@ func (w *pauseWatcher) untilResumed(ctx context.Context, on *session.Session, un
 	})
 }
 
-// pollUntil returns a context that ends when isDone returns true. It polls once per w.interval.
+// pollUntil returns a context that ends when isDone returns true. It polls once per
+// w.resumeInterval.
 func (w *pauseWatcher) pollUntil(ctx context.Context, isDone func(context.Context) bool) (context.Context, context.CancelFunc) {
 	began := time.Now()
 	return cancelWhen(ctx, func(ctx context.Context) bool {
-		return await.Sleep(ctx, w.interval-time.Since(began)%w.interval) == nil
+		return await.Sleep(ctx, w.resumeInterval-time.Since(began)%w.resumeInterval) == nil
 	}, isDone)
 }
 
@@ -234,8 +230,10 @@ func cancelWhen(ctx context.Context, wait, isDone func(context.Context) bool) (c
 	return ctx, cancel
 }
 
-// SetPauseInterval overrides pausePollInterval. Tests call it before Consume.
-func (c *Subscriber) SetPauseInterval(d time.Duration) { c.pause.interval = d }
+// SetPauseInterval overrides both poll intervals. Tests call it before Consume.
+func (c *Subscriber) SetPauseInterval(d time.Duration) {
+	c.pause.pauseInterval, c.pause.resumeInterval = d, d
+}
 
 // SetMaxAckDelay overrides defaultMaxAckDelay. Tests call it before Consume.
 func (c *Subscriber) SetMaxAckDelay(d time.Duration) { c.pause.maxAckDelay = d }

@@ -141,7 +141,7 @@ func (c *Subscriber) waitToSubscribe(ctx context.Context, ep *epoch) error {
 		// Check for a pause before subscribing. `ladder pause` cannot see an unsubscribed consumer,
 		// and may already have reported that all consumers have stopped.
 		case c.pause.isPausedNow(ctx, ep.session):
-			wait = c.pause.interval
+			wait = c.pause.resumeInterval
 		default:
 			return nil
 		}

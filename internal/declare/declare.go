@@ -74,3 +74,10 @@ func ForEach(ctx context.Context, on *session.Session, destinations []string, f 
 func BindRequest(exchange, key, queue string) session.Request {
 	return func(ch *amqp.Channel, noWait bool) error { return ch.QueueBind(queue, key, exchange, noWait, nil) }
 }
+
+// ExchangeExistsRequest returns a request that fails if an exchange is missing.
+func ExchangeExistsRequest(name string) session.Request {
+	return func(ch *amqp.Channel, noWait bool) error {
+		return ch.ExchangeDeclarePassive(name, "fanout", true, false, false, noWait, nil) // the broker compares only the name
+	}
+}

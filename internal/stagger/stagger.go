@@ -14,15 +14,14 @@ import (
 type Schedule struct {
 	mu            sync.Mutex
 	began         time.Time // when a member last joined an empty schedule
-	joins         int       // how many members have joined since s.began
+	next          int       // the number of the next member, which decides its phase
 	callsPerRound int
 }
 
 // A Limit says how long a round takes.
 type Limit struct {
-	Rate     float64 // calls per second of all members together; MinRound and MaxRound take precedence
+	Rate     float64 // the most calls per second of all members together; 0 means no limit
 	MinRound time.Duration
-	MaxRound time.Duration // 0 means no limit
 }
 
 // A Slot is a member's place in a Schedule.
@@ -37,11 +36,14 @@ func (s *Schedule) Join(calls int) *Slot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.callsPerRound == 0 {
-		s.began, s.joins = time.Now(), 0
+		// Processes that start or reconnect together must not tick together. The clock's
+		// microseconds are random enough for that, and keep a simulation repeatable.
+		s.began = time.Now()
+		s.next = s.began.Nanosecond() / 1000
 	}
 	// Multiples of the golden ratio spread any number of members evenly over a round.
-	_, phase := math.Modf(float64(s.joins) * math.Phi)
-	s.joins++
+	_, phase := math.Modf(float64(s.next) * math.Phi)
+	s.next++
 	s.callsPerRound += calls
 	return &Slot{schedule: s, calls: calls, phase: phase}
 }
@@ -72,9 +74,8 @@ func (s *Slot) Wait(ctx context.Context, limit Limit) (round time.Duration, ok b
 func (s *Slot) nextTick(t time.Time, limit Limit) (tick time.Time, round time.Duration) {
 	s.schedule.mu.Lock()
 	defer s.schedule.mu.Unlock()
-	round = time.Duration(float64(s.schedule.callsPerRound) / limit.Rate * float64(time.Second))
-	if limit.MaxRound > 0 {
-		round = min(round, limit.MaxRound)
+	if limit.Rate > 0 {
+		round = time.Duration(float64(s.schedule.callsPerRound) / limit.Rate * float64(time.Second))
 	}
 	round = max(round, limit.MinRound)
 	first := s.schedule.began.Add(time.Duration(s.phase*float64(round)) - round)

@@ -12,7 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/stagger"
 )
 
-var limit = stagger.Limit{Rate: 30, MinRound: 5 * time.Second, MaxRound: 20 * time.Second}
+var limit = stagger.Limit{Rate: 30, MinRound: 5 * time.Second}
 
 func TestRoundGrowsWithItsCalls(t *testing.T) {
 	t.Parallel()
@@ -31,7 +31,7 @@ func TestRoundGrowsWithItsCalls(t *testing.T) {
 		second := r.Join(299)
 		expect(10 * time.Second)
 		third := r.Join(3000)
-		expect(limit.MaxRound)
+		expect(110 * time.Second)
 		second.Leave()
 		third.Leave()
 		expect(limit.MinRound)

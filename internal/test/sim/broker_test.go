@@ -37,10 +37,20 @@ type broker struct {
 	unstored     []publish // the oldest first
 	lastPosition int
 	delivered    uint64 // the number of deliveries so far, on all channels
+	load         load
 
 	down, nacking, failedQueueFull period
 	cutBeforeStore, cutAfterStore  int // the number of coming publishes that lose their connection
 }
+
+// A load counts what calls cost the broker.
+type load struct {
+	commands int // in the metadata store
+	errors   int // in the log
+}
+
+// khepriCommands is what RabbitMQ 4.3.6 writes to its metadata store for a call that changes nothing.
+var khepriCommands = map[method]int{exchangeDelete: 5, exchangeBind: 2, queueBind: 2}
 
 // A period is the time for which a fault lasts.
 type period struct{ end time.Time }

@@ -53,6 +53,7 @@ func (ch *channel) receive(f frame) {
 }
 
 func (ch *channel) answer(d *decoder) {
+	ch.broker.load.commands += khepriCommands[ch.current]
 	switch ch.current {
 	case connectionStartOK:
 		ch.send(connectionTune, channelMax, frameMax, noHeartbeat)
@@ -114,6 +115,7 @@ func (ch *channel) sendContent(m message) {
 
 // refusef closes the channel with an error.
 func (ch *channel) refusef(code uint16, format string, args ...any) {
+	ch.broker.load.errors++
 	ch.close()
 	ch.send(channelClose, code, fmt.Sprintf(format, args...), ch.current)
 }

@@ -16,7 +16,7 @@ import (
 // ends. Seeds practically never have this timing.
 func TestConsumerGoesOnAfterADeferralThatOutlastsAPause(t *testing.T) {
 	t.Parallel()
-	const pauseNoticed = 15 * time.Second
+	const pauseNoticed = 16 * time.Second
 	s, h := &scenario{
 		version: newVersion, confirmDelay: promptly, ladderType: ladder.Quorum, queueType: ladder.Quorum,
 		singleActive: true, replicas: 1, concurrency: 1, rateInterval: 5 * time.Second, batchSize: 1, keys: []string{""},

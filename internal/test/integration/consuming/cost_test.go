@@ -51,8 +51,8 @@ func startCost(t *testing.T, l *ladder.Ladder, url string, configs ...ladder.Con
 		config.Connection = connection
 		c, err := ladder.NewConsumer(l, config)
 		require.NoError(t, err)
-		fixture.Internals.Subscriber(c).SetPauseInterval(time.Hour)
-		fixture.Internals.BinderOf(c).SetRenewInterval(time.Hour)
+		fixture.Internals.Subscriber(c).SetPauseInterval(fixture.Never)
+		fixture.Internals.BinderOf(c).SetRenewInterval(fixture.Never)
 		consumers = append(consumers, c)
 	}
 	stop := fixture.StartAtOnce(t, doNothing, consumers...)
@@ -159,7 +159,7 @@ func TestReconnectingConsumerLogsNoError(t *testing.T) {
 	proxy, through := counting(t, url)
 	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.Patient(through), Queue: "work", Destinations: []string{"work"}})
 	require.NoError(t, err)
-	fixture.Internals.Subscriber(c).SetPauseInterval(time.Hour)
+	fixture.Internals.Subscriber(c).SetPauseInterval(fixture.Never)
 	fixture.StartConsumer(t, c, doNothing)
 	first := proxy.Traffic()
 	assert.Equal(t, 3, first.Refusals, "one for each argument that differs")
@@ -209,6 +209,36 @@ func TestRenewalRestoresWhatWasDeleted(t *testing.T) {
 	} {
 		require.NoError(t, remove(), what)
 		require.Eventually(t, func() bool { return bindings(l.DeliveryExchange()) == 3 && bindings(name) == 1 }, testwait.Limit, 20*time.Millisecond, what)
+	}
+}
+
+func TestChecksAreQuietAndNoticeADeletedEntryQueue(t *testing.T) {
+	t.Parallel()
+	l := twoLevels(t)
+	for queue, arguments := range map[string]map[string]any{
+		l.EntryQueue("work"):          nil,
+		entry.SharedQueue(l.String()): {"x-queue-type": "classic", "x-expires": time.Hour.Milliseconds()},
+	} {
+		url := brokertest.VHost(t)
+		proxy, through := counting(t, url)
+		c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
+			Connection: fixture.Patient(through), Queue: "work", QueueArguments: arguments, Destinations: []string{"work"},
+		})
+		require.NoError(t, err)
+		fixture.Internals.Subscriber(c).SetPauseInterval(fixture.Never)
+		fixture.Internals.BinderOf(c).SetRenewInterval(fixture.Never)
+		fixture.Internals.BinderOf(c).SetCheckInterval(20 * time.Millisecond)
+		fixture.StartConsumer(t, c, doNothing)
+		started := proxy.Traffic()
+		require.Eventually(t, func() bool { return proxy.Traffic().Since(started).Calls > 50 }, testwait.Limit, 5*time.Millisecond)
+		assert.Zero(t, proxy.Traffic().Since(started).Refusals, queue)
+
+		_, err = fixture.OpenChannel(t, url).QueueDelete(queue, false, false, false)
+		require.NoError(t, err)
+		assert.True(t, testwait.Poll(testwait.Limit, func() bool {
+			_, err := fixture.OpenChannel(t, url).QueueDeclarePassive(queue, true, false, false, false, nil)
+			return err == nil
+		}), queue)
 	}
 }
 

@@ -284,7 +284,7 @@ func TestPauseKeepsASingleConsumerActive(t *testing.T) {
 	var beside atomic.Bool
 	standby, err := ladder.NewConsumer(s.ladder, config)
 	require.NoError(t, err)
-	fixture.Internals.Subscriber(standby).SetPauseInterval(time.Hour) // it misses the pause
+	fixture.Internals.Subscriber(standby).SetPauseInterval(fixture.Never) // it misses the pause
 	s.send(5)
 	fixture.WaitForCount(t, s.url, workQueue, 3)
 	var taken atomic.Int64
@@ -331,7 +331,7 @@ func TestPauseKeepsTheOrderOfASingleActiveConsumer(t *testing.T) {
 	t.Parallel()
 	s, g := sharedShift(t, map[string]any{"x-queue-type": "quorum", "x-single-active-consumer": true}), newGate()
 	handled := make(chan int, 10)
-	for _, interval := range []time.Duration{briskly, time.Hour} {
+	for _, interval := range []time.Duration{briskly, fixture.Never} {
 		config := s.config(passiveUser)
 		config.Concurrency = 1
 		c, err := ladder.NewConsumer(s.ladder, config)

@@ -1,0 +1,129 @@
+package binder
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/stagger"
+)
+
+// This file keeps a queue bound. AMQP cannot ask whether a binding exists, so the consumer binds
+// again from time to time. Such a renewal writes to the broker's metadata store, even if nothing
+// changes. Renewals are therefore rare, unless there is a sign of trouble. In between, the consumer
+// checks that the queues and exchanges of its route exist, which only reads.
+
+const (
+	defaultCheckInterval = 20 * time.Second
+	defaultRenewInterval = 2 * time.Minute
+	// renewalCallsPerSecond limits the broker calls with which all consumers in a Group check and
+	// renew their bindings. With many queues or destinations, each consumer does both less often.
+	renewalCallsPerSecond = 15
+)
+
+// SetRenewInterval overrides both default intervals. Tests call it before the consumer runs.
+func (b *Binder) SetRenewInterval(d time.Duration) { b.checkInterval, b.renewInterval = d, d }
+
+// SetCheckInterval overrides defaultCheckInterval. Tests call it before the consumer runs.
+func (b *Binder) SetCheckInterval(d time.Duration) { b.checkInterval = d }
+
+// A Renewal lets others ask a Binder to renew its bindings, without keeping the Binder in memory.
+type Renewal chan struct{}
+
+// Request makes KeepBound renew the bindings at once. It does not wait.
+func (r Renewal) Request() {
+	select {
+	case r <- struct{}{}:
+	default:
+	}
+}
+
+// Renewal returns the Binder's Renewal.
+func (b *Binder) Renewal() Renewal { return b.renewal }
+
+// KeepBound binds the queue repeatedly until ctx ends, in case a binding or the whole ladder was
+// deleted. It never declares the ladder, which an operator may have removed on purpose.
+func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destinations []string, timeout time.Duration) {
+	go b.requestRenewals(ctx, on, destinations, timeout)
+	for await.Signal(ctx, b.renewal) {
+		// Detach from ctx, because cancelling a call closes the shared connection.
+		setup, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+		err := b.bind(setup, on, destinations, b.renewEntry)
+		cancel()
+		if ctx.Err() == nil && (err == nil || session.Refused(err) || errors.Is(err, ErrSwitching)) {
+			b.SetBindErr(err)
+		}
+	}
+}
+
+// requestRenewals requests a renewal whenever one is due, the last one has failed, or the check of
+// the route fails.
+func (b *Binder) requestRenewals(ctx context.Context, on *session.Session, destinations []string, timeout time.Duration) {
+	slot := b.group.renewals.Join(b.renewalCalls(destinations))
+	defer slot.Leave()
+	_ = await.Sleep(ctx, b.checkInterval) // the queue has just been bound
+	// A random start spreads the renewals of consumers that have started together.
+	elapsed := b.checkInterval + rand.N(b.renewInterval-b.checkInterval+1)
+	for {
+		round, ok := slot.Wait(ctx, stagger.Limit{Rate: renewalCallsPerSecond, MinRound: b.checkInterval})
+		if !ok {
+			return
+		}
+		elapsed += round
+		if elapsed >= b.renewInterval || b.BindErr() != nil || b.checkRoute(ctx, on, timeout) != nil {
+			b.renewal.Request()
+		}
+		elapsed %= b.renewInterval
+	}
+}
+
+// checkRoute returns nil if the queues and exchanges between the ladder and the consumer's queue
+// exist. An exchange comes last, because the broker would count the messages of a queue there.
+func (b *Binder) checkRoute(ctx context.Context, on *session.Session, timeout time.Duration) error {
+	queue, exchange := declare.QueueExistsRequest, declare.ExchangeExistsRequest
+	var requests []session.Request
+	if b.entryExists.Load() {
+		requests = append(requests, queue(b.names.Queue()), exchange(b.names.Queue()))
+	}
+	if b.usesShared.Load() {
+		shared := entry.SharedQueue(b.names.Ladder)
+		requests = append(requests, queue(shared), exchange(shared), exchange(entry.SharedInput(b.names.Ladder)), exchange(b.names.Presence()))
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout) // detached as in KeepBound
+	defer cancel()
+	return on.Pipeline(ctx, append(requests, exchange(b.ladder.DeliveryExchange()))...)
+}
+
+// renewalCalls returns how many calls a renewal makes if nothing is missing.
+func (b *Binder) renewalCalls(destinations []string) int {
+	const entryBindings, marks = 2, 2
+	direct, movable := b.splitDestinations(destinations)
+	calls := len(direct) + len(movable)
+	if b.ladderHasEntries() {
+		calls += entryBindings
+	}
+	if len(movable) > 0 {
+		calls += marks
+	}
+	if b.shortLived.Load() && len(movable) > 0 {
+		requests, _ := b.entries.Shared(movable)
+		calls += len(requests) - len(movable)
+	}
+	return calls
+}
+
+// renewEntry renews the entry queue's bindings, and declares that queue if it might be missing.
+func (b *Binder) renewEntry(ctx context.Context, on *session.Session) error {
+	if !b.entryExists.Load() {
+		return b.bindEntry(ctx, on)
+	}
+	name := b.names.Queue()
+	key, _ := b.ladder.BindingKey(b.entryDestination) // this destination is valid in every ladder
+	bindings := []session.Request{declare.BindRequest(b.ladder.DeliveryExchange(), key, name), declare.BindRequest(name, "", b.queue)}
+	return declare.Batch(ctx, on, "bind queue "+name, bindings, func() error { return b.bindEntry(ctx, on) })
+}
