@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -48,6 +49,8 @@ type Reconnector struct {
 	logger *slog.Logger
 	events Events
 	reauth reauth
+
+	setupUnanswered atomic.Bool // see Session.PipelineSetup
 
 	ctx    context.Context // cancelled by Close
 	cancel context.CancelFunc

@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -124,6 +125,33 @@ func (s *Session) runSetup(setup Setup, r *setupRun, missingAt time.Time, missin
 	case missingErr != nil && setup.Needs() == nil:
 		s.logger.Warn("ladder: missing objects were declared again", WithHelp(setup, "connection", s.config.Name, "missing", missingErr)...)
 	}
+}
+
+// PipelineSetup is like Pipeline, for the hundreds of requests of a large [Setup]. Once such a
+// pipeline has got no answer, the Reconnector's later sessions send the requests in parts, and each
+// part gets the whole SetupTimeout instead of ctx's deadline.
+//
+// The reason is that the broker serves its connections in turns. If hundreds of them run a setup
+// together, all can time out before one has finished, and would then start over forever.
+func (s *Session) PipelineSetup(ctx context.Context, requests ...Request) error {
+	const requestsPerPart = 16
+	r := s.reconnector
+	if r == nil || !r.setupUnanswered.Load() {
+		err := s.Pipeline(ctx, requests...)
+		if r != nil && err != nil && !ChannelRefused(err) {
+			r.setupUnanswered.Store(true)
+		}
+		return err
+	}
+	for part := range slices.Chunk(requests, requestsPerPart) {
+		limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.config.SetupTimeout)
+		err := s.Pipeline(limited, part...)
+		cancel()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // SetUpErr returns the error of a setup's latest run, or nil if the run has not finished.

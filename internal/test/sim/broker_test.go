@@ -30,6 +30,7 @@ type broker struct {
 	checker      *checker
 	version      string
 	confirmDelay time.Duration
+	commandTime  time.Duration // of the metadata store, which runs one command at a time
 
 	connections  []*connection
 	exchanges    map[string]*exchange
@@ -40,6 +41,7 @@ type broker struct {
 	load         load
 
 	down, nacking, failedQueueFull period
+	storeBusy                      period
 	cutBeforeStore, cutAfterStore  int // the number of coming publishes that lose their connection
 }
 

@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/rabbitladder/ladder/internal/session"
 )
@@ -63,11 +64,18 @@ func (c *connection) read() {
 		if err != nil {
 			return
 		}
+		var busy time.Duration
 		b.update(func() {
+			before := b.load.commands
 			if !c.closed {
 				c.channel(f.channel).receive(f)
 			}
+			if work := time.Duration(b.load.commands-before) * b.commandTime; work > 0 {
+				busy = max(b.storeBusy.remaining(), 0) + work
+				b.storeBusy.extend(busy)
+			}
 		})
+		time.Sleep(busy)
 	}
 }
 

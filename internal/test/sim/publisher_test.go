@@ -2,6 +2,7 @@ package sim_test
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -62,4 +63,29 @@ func TestRefusedMessageWaitsForRoomUntilItsDeadline(t *testing.T) {
 			assert.NoError(t, p.PublishBatch(context.Background(), []ladder.Message{m}), "full for %v", full)
 		})
 	}
+}
+
+// Each publisher declares the ladder when it connects. The broker serves them in turns, and needs
+// longer than the SetupTimeout for all of them.
+func TestPublishersThatConnectTogetherAllGetReady(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newSimulation(t, &scenario{version: newVersion, ladderType: ladder.Quorum}, new(history))
+		s.broker.commandTime = 10 * time.Millisecond
+		l, err := ladder.New(ladder.Config{})
+		require.NoError(t, err)
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+		defer cancel()
+		var publishers sync.WaitGroup
+		for range 10 {
+			p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: s.connect(&client{name: "publisher"})})
+			require.NoError(t, err)
+			publishers.Go(func() {
+				assert.NoError(t, p.Ping(ctx))
+				_ = p.Close(t.Context())
+			})
+		}
+		publishers.Wait()
+		time.Sleep(stallLimit)
+	})
 }
