@@ -3,6 +3,9 @@ package timer
 import (
 	"context"
 	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
 )
 
 // A Release is the steps that a program knows.
@@ -27,3 +30,8 @@ func (r Release) Migration(t *Timers) string { return t.migration(r) }
 
 // LastAttempt returns after which attempt a relay gives up.
 func LastAttempt(err error) int32 { return maxAttemptsFor(err) }
+
+// PruneHandled prunes once, as a relay does, and returns how long the relay would then wait.
+func PruneHandled(ctx context.Context, t *Timers, pool *pgxpool.Pool) (time.Duration, error) {
+	return (&Relay{timers: t, pool: &relayPool{pool, pool}}).pruneHandled(ctx)
+}

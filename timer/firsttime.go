@@ -33,6 +33,7 @@ SELECT EXISTS (SELECT FROM first), pg_current_xact_id()::text = $3::text`
 // The record includes the queue's name, because several queues can get the same message. As the id,
 // pass the Delivery's MessageId. If the message has none, take an id from the body, such as an
 // order's number. The id must be the same at each delivery. Relays delete the record after 30 days.
+// Without a running [Relay], the records stay forever.
 func (t *Timers) FirstTime(ctx context.Context, tx DB, queue, id string) (bool, error) {
 	if id == "" {
 		return false, fmt.Errorf("%w: a message in queue %q has no MessageId: pass FirstTime an id from its body, such as an order's number", ladder.ErrInvalidMessage, queue)

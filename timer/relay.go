@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -149,8 +150,12 @@ const resendAllSQL = `
 UPDATE ladder.outbox ` + setRetryNowSQL + `
 WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.outbox WHERE retry_at = '-infinity' FOR UPDATE SKIP LOCKED))`
 
-const pruneHandledSQL = `
-DELETE FROM ladder.handled WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.handled WHERE seen < now() - interval '30 days' ORDER BY seen LIMIT 10000))`
+const pruneBatchSize = 10_000
+
+// pruneHandledSQL has its limit in the text, so that even a generic plan takes it into account.
+var pruneHandledSQL = `
+DELETE FROM ladder.handled WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.handled WHERE seen < now() - interval '30 days'
+    ORDER BY seen LIMIT ` + strconv.Itoa(pruneBatchSize) + `))`
 
 // Run publishes the messages of timers and recurring schedules until ctx ends. Run then finishes
 // sending the messages in progress, and returns nil. Finishing takes up to 30 seconds if the broker
@@ -275,12 +280,14 @@ func (r *Relay) resetRetryTimes(ctx context.Context) (time.Duration, error) {
 	return slowPollInterval, err
 }
 
-// pruneHandled deletes the records of messages that were handled more than 30 days ago.
+// pruneHandled deletes the records of messages that were handled more than 30 days ago. It
+// continues soon only after a full batch, because a busy table always has a few such records, and
+// each run reads the index entries of all rows that were deleted since the last vacuum.
 func (r *Relay) pruneHandled(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
 	tag, err := r.pool.Exec(ctx, r.timers.inSchema(pruneHandledSQL))
-	if tag.RowsAffected() > 0 {
+	if tag.RowsAffected() == pruneBatchSize {
 		return pollInterval, err
 	}
 	return pruneInterval, err

@@ -385,3 +385,20 @@ func TestHandledMessagesAreForgottenAfterAMonth(t *testing.T) {
 	s.relay(newPublisher(t, brokertest.VHost(t)), timer.RelayConfig{})
 	require.Eventually(t, func() bool { return s.count("handled") == 29 }, testwait.Limit, 10*time.Millisecond)
 }
+
+func TestPruningContinuesOnlyAfterAFullBatch(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	_, err := s.pool.Exec(t.Context(), `INSERT INTO `+s.schema+`.handled (queue, message_id, seen)
+		SELECT 'mailer', i::text, now() - interval '31 days' FROM generate_series(1, 10005) AS i`)
+	require.NoError(t, err)
+	for _, want := range []struct {
+		left int
+		wait time.Duration
+	}{{5, time.Second}, {0, time.Hour}, {0, time.Hour}} {
+		wait, err := timer.PruneHandled(t.Context(), s.timers, s.pool)
+		require.NoError(t, err)
+		require.Equal(t, want.left, s.count("handled"))
+		require.Equal(t, want.wait, wait)
+	}
+}
