@@ -119,6 +119,9 @@ func (d *diagnosis) checkDeadLetters() map[string]int64 {
 		if len(suspects) > 0 {
 			problem += " Suspected queues: " + broker.Abbreviate(suspects) + "."
 		}
+		if version.Before(s.Broker.Version, 4, 3, 0) {
+			problem += " Before RabbitMQ 4.3, one stuck message keeps the level's whole log on disk, which grows with each message that passes."
+		}
 		d.add(Error, DeadLettersStuck, "queue "+name, problem, remedy)
 	}
 	return stuck

@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -46,5 +47,19 @@ func TestTheRestOfABacklogIsNeverWell(t *testing.T) {
 		for _, f := range d.findings {
 			assert.Contains(t, f.Remedy, "cannot be raised")
 		}
+	}
+}
+
+func TestAStuckMessageKeepsTheLogBefore43(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{Levels: 3})
+	require.NoError(t, err)
+	for version, keeps := range map[string]bool{"3.10.8": true, "4.2.6": true, "4.3.0": false, "": false} {
+		s := snapshot.New()
+		s.Broker.Version, s.DeadLetters.Stuck[l.Level(1)] = version, 1
+		d := diagnosis{ladder: l, snapshot: s}
+		d.checkDeadLetters()
+		require.Len(t, d.findings, 1, version)
+		assert.Equal(t, keeps, strings.Contains(d.findings[0].Problem, "whole log on disk"), version)
 	}
 }
