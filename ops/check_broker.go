@@ -82,7 +82,7 @@ func (d *diagnosis) checkMembers() {
 		d.add(Warning, FewMembers, "cluster", "It has two nodes. A quorum queue with a member on each stops when either node fails.",
 			"Add a third node. Then inspect again, which prints the commands that add members on the new node.")
 	}
-	queues := slices.AppendSeq(d.snapshot.RosterQueues(d.ladder), maps.Keys(d.snapshot.Queue))
+	queues := slices.AppendSeq(d.snapshot.PrefixedQuorumQueues(d.ladder), maps.Keys(d.snapshot.Queue))
 	if few := d.snapshot.UnderReplicated(queues); len(few) > 0 {
 		d.add(Warning, FewMembers, "ladder "+d.ladder.String(),
 			fmt.Sprintf("The cluster has %d nodes, but these queues have fewer than %d members: %s. The loss of one node can stop them, or lose their messages.",

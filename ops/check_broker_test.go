@@ -1,13 +1,16 @@
 package ops
 
 import (
+	"regexp"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
@@ -36,6 +39,26 @@ func TestRostersNeedMembersToo(t *testing.T) {
 	assert.Contains(t, d.findings[0].Problem, "ladder.25x1s.echo-rate.mailer")
 	assert.NotContains(t, d.findings[0].Problem, "other")
 	assert.Contains(t, d.findings[0].Remedy, `--queue-pattern '^ladder\.25x1s\.'`)
+}
+
+func TestEveryQueueOfTheLadderNeedsMembers(t *testing.T) {
+	t.Parallel()
+	for _, config := range []ladder.Config{{}, {QueueType: ladder.Classic}, {Format: ladder.FormatNServiceBusV2}, {Format: ladder.FormatCelery}} {
+		l, err := ladder.New(config)
+		require.NoError(t, err)
+		for _, name := range []string{entry.Of(l.String(), "mailer").PauseTimer(), l.String() + ".of-a-later-version"} {
+			assert.Regexp(t, snapshot.QueuePattern(&broker.Client{Ladder: l}, nil), name, "the broker is asked for its members")
+			s := snapshot.New()
+			s.Broker.NodesUp = []string{"a", "b", "c"}
+			s.Quorum = map[string]management.Queue{name: {Members: []string{"a", "b"}}}
+			d := &diagnosis{ladder: l, snapshot: s}
+			d.checkMembers()
+			if assert.Len(t, d.findings, 1, name) {
+				assert.Contains(t, d.findings[0].Problem, name)
+				assert.Regexp(t, regexp.MustCompile(`grow c .* --queue-pattern '(.+)'`).FindStringSubmatch(d.findings[0].Remedy)[1], name)
+			}
+		}
+	}
 }
 
 func TestTheFlagThatRepairsEmptyKeys(t *testing.T) {

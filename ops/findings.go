@@ -165,8 +165,8 @@ const (
 	// covers the same queues as for [NoMajority].
 	MemberDown Code = "member-down"
 	// FewMembers are quorum queues with fewer than three members, although the cluster has nodes
-	// for more. The check covers the same queues as for [NoMajority]. A cluster of two nodes is
-	// reported too.
+	// for more. The check covers the same queues as for [NoMajority], and all others that have the
+	// ladder's prefix, such as the timer of a pause. A cluster of two nodes is reported too.
 	FewMembers Code = "few-members"
 	// QueueNotRunning is a classic queue whose node is down, a quorum queue without a leader, or a
 	// queue that does not answer. The check covers the same queues as for [NoMajority].

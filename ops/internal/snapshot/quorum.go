@@ -74,7 +74,7 @@ var ladderOrFailed = regexp.MustCompile(broker.SizePattern + `|\.failed$`)
 // QueuePattern returns a name filter for the management API. It matches at least the given queues,
 // the queues of all ladders, and the failed queues.
 func QueuePattern(client *broker.Client, queues []string) string {
-	patterns := []string{ladderOrFailed.String(), "^" + broker.ObjectPattern(client.Ladder), broker.RosterPattern(client.Ladder)}
+	patterns := []string{ladderOrFailed.String(), "^" + broker.ObjectPattern(client.Ladder), "^" + regexp.QuoteMeta(client.Ladder.String()+".")}
 	for _, name := range slices.Concat(queues, client.FailedQueues) {
 		if !ladderOrFailed.MatchString(name) {
 			patterns = append(patterns, "^"+regexp.QuoteMeta(name)+"$")
@@ -187,10 +187,10 @@ func (s *Snapshot) UnderReplicated(queues []string) []string {
 	})
 }
 
-// RosterQueues returns the queues in which the consumers with a RateLimit count each other.
-func (s *Snapshot) RosterQueues(l *ladder.Ladder) []string {
-	roster := regexp.MustCompile(broker.RosterPattern(l))
-	return slices.DeleteFunc(slices.Collect(maps.Keys(s.Quorum)), func(name string) bool { return !roster.MatchString(name) })
+// PrefixedQuorumQueues returns all quorum queues whose names have the ladder's prefix. They include
+// the queues that are not part of its topology, such as the timer of a pause.
+func (s *Snapshot) PrefixedQuorumQueues(l *ladder.Ladder) []string {
+	return slices.DeleteFunc(slices.Collect(maps.Keys(s.Quorum)), func(name string) bool { return !strings.HasPrefix(name, l.String()+".") })
 }
 
 // GrowAdvice returns the instructions that an operator needs to grow the queues to WantedMembers.

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
@@ -43,6 +44,8 @@ func (s *site) growsAsAdvised(nodes []*brokertest.Broker) {
 		}
 		return s.ladder.Bind(ctx, ch, "it's (1)", "single")
 	})
+	require.NoError(s, s.operator.PauseFor(ctx, boundQueue, time.Hour))
+	end := s.reported(boundQueue).PausedUntil
 	_, err := s.broker.Shell(ctx, "rabbitmq-queues shrink "+slices.Max(s.inspect().Levels[0].Members))
 	require.NoError(s, err)
 
@@ -52,8 +55,8 @@ func (s *site) growsAsAdvised(nodes []*brokertest.Broker) {
 	third.operator = s.newOperator(func(c *ops.Config) {
 		c.ManagementURL, c.Connection.Logger = nodes[2].ManagementURL(), slog.New(slog.NewTextHandler(&log, nil))
 	})
-	s.until("it has one finding", func() bool { return len(third.inspect().Findings) == 1 })
-	found := third.findsSaying(ops.FewMembers, "ladder "+s.ladder.String(), "and 5 more")
+	s.until("it has one finding besides the pause", func() bool { return len(third.inspect().Findings) == 2 })
+	found := third.findsSaying(ops.FewMembers, "ladder "+s.ladder.String(), "and 6 more")
 	assert.Equal(s, ops.Warning, found.Severity)
 	assert.NotContains(s, found.Remedy, "unrelated")
 	api, err := url.Parse(nodes[2].ManagementURL())
@@ -64,7 +67,8 @@ func (s *site) growsAsAdvised(nodes []*brokertest.Broker) {
 		}
 		return true
 	})
-	assert.Equal(s, []ops.Finding{found}, balanced.inspect().Findings, "each request can reach another node")
+	assert.Equal(s, []ops.Finding{found},
+		slices.DeleteFunc(balanced.inspect().Findings, func(f ops.Finding) bool { return f.Code == ops.QueuePaused }), "each request can reach another node")
 	require.NoError(s, third.operator.Declare(ctx))
 	assert.Contains(s, log.String(), "rabbitmq-queues grow")
 
@@ -75,6 +79,8 @@ func (s *site) growsAsAdvised(nodes []*brokertest.Broker) {
 		}
 		return len(objectsWith(s.inspect(), ops.FewMembers)) == 0
 	})
+	assert.Equal(s, end, s.reported(boundQueue).PausedUntil, "the pause goes on")
+	require.NoError(s, s.operator.Resume(ctx, boundQueue))
 	s.healthy()
 }
 
