@@ -160,7 +160,7 @@ func (s *status) findingsOf(severity ops.Severity) (all []ops.Finding) {
 		case isAboutQueue && f.Code == ops.QueuePaused:
 			f.Problem = describePausedQueue(q, s.Taken)
 		default:
-			f.Problem = f.Object + ": " + f.Problem
+			f.Problem = strings.TrimPrefix(f.Object, "ladder ") + ": " + f.Problem
 		}
 		all = append(all, f)
 	}

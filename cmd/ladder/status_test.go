@@ -308,3 +308,10 @@ func TestStatusCountsTheEntryOfAnExchange(t *testing.T) {
 	require.NoError(t, writeJSON(&asJSON, newStatusJSON(s)))
 	assert.Contains(t, asJSON.String(), `"messages": 7`)
 }
+
+func TestStatusDoesNotSayLadderTwice(t *testing.T) {
+	t.Parallel()
+	s := statusOf(t, 0, "")
+	s.Findings = []ops.Finding{{Severity: ops.Warning, Object: "ladder ladder.25x1s", Problem: "It is wrong."}}
+	assert.Equal(t, []ops.Finding{{Severity: ops.Warning, Object: "ladder ladder.25x1s", Problem: "ladder.25x1s: It is wrong."}}, s.findingsOf(ops.Warning))
+}
