@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/deadline"
@@ -43,12 +44,27 @@ func (d *diagnosis) checkBroker() {
 		node, kind := alarm.Node, strings.TrimSuffix(alarm.Resource, " space")
 		d.add(Error, BrokerAlarm, "node "+node, "Its "+kind+" alarm is on. The whole cluster blocks publishers until it ends.", "Free "+kind+" on this node, or add more.")
 	}
-	if d.snapshot.Broker.MessageSurvivedRestart {
+	if d.snapshot.Broker.MessageSurvivedRestart && isRestartRecent(d.snapshot) {
 		d.add(Warning, BrokerRestarted, "broker "+d.snapshot.Broker.Version,
 			fmt.Sprintf("It started at %s, and messages that were published before that still wait. After a long outage some of them will be late, even if they are due much later.",
 				d.snapshot.Broker.Started.Format(commandline.WithOffset)),
 			"Run `ladder realign`. It brings them back on time.")
 	}
+}
+
+// isRestartRecent reports whether any node has started within the last day. The last node counts,
+// because an outage can continue after the first node is back.
+func isRestartRecent(s *snapshot.Snapshot) bool { return s.At.Sub(s.Broker.LastStarted) < 24*time.Hour }
+
+// restartNotes returns the line for Report.Notes that replaces [BrokerRestarted] after a day. The
+// finding would otherwise last as long as the longest delay, even after a harmless restart.
+func restartNotes(l *ladder.Ladder, s *snapshot.Snapshot) []string {
+	if !s.Broker.MessageSurvivedRestart || isRestartRecent(s) {
+		return nil
+	}
+	return []string{commandline.Complete(fmt.Sprintf("%s: The broker started at %s, and older messages still wait. "+
+		"They can be late by as long as it was down. If that matters, run `ladder realign`.",
+		BrokerRestarted, s.Broker.Started.Format(commandline.WithOffset)), l)}
 }
 
 // checkTopicBindingFlag checks the feature flag that fixes a bug in how topic exchanges route empty

@@ -130,6 +130,8 @@ const (
 	// the [Hold]. Otherwise Report.Notes names the limits of a queue with messages and no consumer.
 	BacklogAtRisk Code = "backlog-at-risk"
 	// BrokerRestarted is a broker that restarted while messages waited. Some of them can be late.
+	// Once all nodes have run for a day, a line of Report.Notes that begins with this code replaces
+	// the finding.
 	BrokerRestarted Code = "broker-restarted"
 	// ClassicInCluster is a destination's classic queue on a cluster. It is down whenever its node
 	// is. A queue behind an entry queue is not reported; see [Operator.Isolate]. On RabbitMQ 3,

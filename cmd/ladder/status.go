@@ -117,13 +117,17 @@ func (s *status) addUnreadFailures() {
 	s.addUnreadQueues("which failed queue belongs to %s. Only the total counts those in --failed-queues", func(q ops.ConsumerQueue) bool { return missing[ladder.FailedQueue(q.Queue)] })
 }
 
-// notes describes the stopped and the stranded messages, which don't change the exit code.
+// notes describes stopped and stranded messages, and a past restart. None changes the exit code.
 func (s *status) notes() []string {
 	notes := overview.StoppedNotes(s.ladder, s.Report)
 	if s.Stranded != "" {
 		notes = append(notes, s.Stranded)
 	}
-	return notes
+	return append(notes, restartNotes(s.Report)...)
+}
+
+func restartNotes(r *ops.Report) []string {
+	return slices.DeleteFunc(slices.Clone(r.Notes), func(note string) bool { return !strings.HasPrefix(note, string(ops.BrokerRestarted)+":") })
 }
 
 // An exchangeStatus counts the due messages in the entry queue of a user's exchange.

@@ -15,8 +15,8 @@ type statusReader struct {
 	inspector
 
 	// These are the results of the last call that took messages.
-	groups   *messageGroups
-	findings []ops.Finding
+	groups *messageGroups
+	report *ops.Report
 }
 
 func (r *statusReader) read(ctx context.Context) (*status, error) {
@@ -25,11 +25,12 @@ func (r *statusReader) read(ctx context.Context) (*status, error) {
 		if err != nil {
 			return nil, err
 		}
-		for _, f := range r.findings {
+		for _, f := range r.report.Findings {
 			if f.Code == ops.BrokerRestarted || f.Code == ops.BacklogAtRisk { // Survey can't find these
 				found.Findings = append(found.Findings, f)
 			}
 		}
+		found.Notes = append(found.Notes, restartNotes(r.report)...)
 		return newStatus(r.operator.Ladder(), found, r.groups, r.onlyQueue), nil
 	}
 	found, err := r.inspect(ctx, r.operator.Inspect)
@@ -45,7 +46,7 @@ func (r *statusReader) read(ctx context.Context) (*status, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.flags.shortTimeout())
 	defer cancel()
-	r.groups, r.findings = readGroups(ctx, r.operator, found.Report, queues), found.Findings
+	r.groups, r.report = readGroups(ctx, r.operator, found.Report, queues), found.Report
 	return newStatus(r.operator.Ladder(), found, r.groups, r.onlyQueue), nil
 }
 

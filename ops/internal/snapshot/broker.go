@@ -19,6 +19,8 @@ type Broker struct {
 	NodesDown    []string
 	// Started is when the node with the longest uptime started, or zero if unknown.
 	Started time.Time
+	// LastStarted is when the node with the shortest uptime started, or zero if unknown.
+	LastStarted time.Time
 	// MessageSurvivedRestart is true if a waiting message was published before Started. This
 	// package reads no messages, so the caller sets the field.
 	MessageSurvivedRestart bool
@@ -58,15 +60,19 @@ func readAlarms(ctx context.Context, client *broker.Client, s *Snapshot) (err er
 	return err
 }
 
-// ReadNodes sets NodesUp, NodesDown and Started in s.Broker.
+// ReadNodes sets NodesUp, NodesDown, Started and LastStarted in s.Broker.
 func ReadNodes(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	nodes, err := client.Management.Nodes(ctx)
 	if err != nil {
 		return err
 	}
 	for _, n := range nodes {
-		if started := s.At.Add(-time.Duration(n.Uptime) * time.Millisecond); n.Uptime > 0 && (s.Broker.Started.IsZero() || started.Before(s.Broker.Started)) {
+		started := s.At.Add(-time.Duration(n.Uptime) * time.Millisecond)
+		if n.Uptime > 0 && (s.Broker.Started.IsZero() || started.Before(s.Broker.Started)) {
 			s.Broker.Started = started
+		}
+		if n.Uptime > 0 && started.After(s.Broker.LastStarted) {
+			s.Broker.LastStarted = started
 		}
 		if n.Running {
 			s.Broker.NodesUp = append(s.Broker.NodesUp, n.Name)

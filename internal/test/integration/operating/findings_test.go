@@ -371,8 +371,8 @@ func TestFaultInspectAQueueWithoutALeader(t *testing.T) {
 	}
 }
 
-// Nothing shows how long the broker was down, so each start is a finding until all messages are
-// newer.
+// Nothing shows how long the broker was down, so each start is a finding for a day, or until all
+// messages are newer.
 func TestFaultInspectAfterARestart(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Private(t) // it has just started
