@@ -101,19 +101,28 @@ func (b backlog) compare(ctx context.Context, l *lab, drainers []drainer) (*runs
 	return measured, interleaved(pick(l, 1, 5), drainers, func(d drainer) error {
 		turn++
 		b.queue = fmt.Sprintf("bench.consume-%d-%d", b.prefetch, turn)
-		if err := b.fill(ctx); err != nil {
-			return err
-		}
-		rate, err := b.drain(ctx, d)
+		rate, err := b.measure(ctx, d)
 		if err != nil {
 			return fmt.Errorf("%s: %w", d.name, err)
 		}
 		measured.add(d.name, rate)
 		l.say("prefetch %3d, %-42s %6.0f/s", b.prefetch, d.name, rate)
-		return with(b.url, func(ch *amqp.Channel) error {
-			_, err := ch.QueueDelete(b.queue, false, false, false)
-			return err
-		})
+		return nil
+	})
+}
+
+// measure fills the queue, returns the rate at which a drainer empties it, and deletes it.
+func (b backlog) measure(ctx context.Context, d drainer) (float64, error) {
+	if err := b.fill(ctx); err != nil {
+		return 0, err
+	}
+	rate, err := b.drain(ctx, d)
+	if err != nil {
+		return 0, err
+	}
+	return rate, with(b.url, func(ch *amqp.Channel) error {
+		_, err := ch.QueueDelete(b.queue, false, false, false)
+		return err
 	})
 }
 
