@@ -12,20 +12,22 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/testserver"
 )
 
 // sharedBroker returns the broker that scenarios share. It makes all brokers that this process
-// starts durable, including the private ones.
-func sharedBroker(ctx context.Context) (*brokertest.Broker, error) {
+// starts durable, including the private ones, and gives them the preload.
+func sharedBroker(ctx context.Context, preload testserver.Preload) (*brokertest.Broker, error) {
 	if os.Getenv("LADDER_BROKER_VERSION") != "" {
 		return nil, errors.New("LADDER_BROKER_VERSION is set, so this seems to be the tests' broker, which does not sync its data: run bench without withbroker")
 	}
 	brokertest.UseDurable()
+	brokertest.UsePreload(preload)
 	return brokertest.Shared(ctx)
 }
 
 // conditions returns a name and a value for each thing that all results depend on.
-func conditions(ctx context.Context, broker *brokertest.Broker) ([][]string, error) {
+func conditions(ctx context.Context, broker *brokertest.Broker, syncDelay time.Duration) ([][]string, error) {
 	rows := [][]string{
 		{"machine", machine()},
 		{"client", fmt.Sprintf("%s, amqp091-go %s", runtime.Version(), moduleVersion("github.com/rabbitmq/amqp091-go"))},
@@ -44,7 +46,7 @@ func conditions(ctx context.Context, broker *brokertest.Broker) ([][]string, err
 	if err != nil {
 		return nil, err
 	}
-	disk, err := diskConditions(answer)
+	disk, err := diskConditions(answer, syncDelay)
 	return append(rows, disk...), err
 }
 
@@ -61,8 +63,9 @@ const diskProbe = `Directory = try rabbit:data_dir() catch _:_ -> rabbit_mnesia:
 	ok = file:delete(Name),
 	lists:flatten(io_lib:format("~s ~b ~b", [System, lists:nth(500, Times), lists:nth(990, Times)])).`
 
-// diskConditions parses the answer to diskProbe. It refuses a file system that is in memory.
-func diskConditions(answer string) ([][]string, error) {
+// diskConditions parses the answer to diskProbe. It refuses a file system that is in memory, and
+// syncs that are quicker than their delay.
+func diskConditions(answer string, syncDelay time.Duration) ([][]string, error) {
 	var fileSystem string
 	var p50, p99 float64
 	if _, err := fmt.Sscan(strings.Trim(strings.TrimSpace(answer), `"`), &fileSystem, &p50, &p99); err != nil {
@@ -71,8 +74,12 @@ func diskConditions(answer string) ([][]string, error) {
 	if fileSystem == "tmpfs" || fileSystem == "ramfs" {
 		return nil, fmt.Errorf("the broker's data is in memory (%s): put /var/tmp and Docker's volumes on a disk, or set LADDER_AMQP_URL", fileSystem)
 	}
+	if p50 < float64(syncDelay.Microseconds()) {
+		return nil, fmt.Errorf("-sync-delay %s had no effect, because a sync took %s ms: the broker must be able to load a library that this machine's cc has built", syncDelay, number(p50/1000))
+	}
 	return [][]string{
 		{"file system of the data", fileSystem},
+		{"delay added to each sync, ms", number(milliseconds(syncDelay))},
 		{"appending 512 bytes and syncing, median, ms", number(p50 / 1000)},
 		{"appending 512 bytes and syncing, p99, ms", number(p99 / 1000)},
 	}, nil

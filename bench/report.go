@@ -147,6 +147,7 @@ const fullConditions = "conditions"
 
 // updateCSV writes one line for each cell of each table. A partial run keeps the file's lines of
 // scenarios that it has not measured. A full run drops them, because its conditions are not theirs.
+// Both keep the lines of other sync delays.
 func updateCSV(file string, sections map[string]*section, order []string) error {
 	content, err := os.ReadFile(file) //nolint:gosec // the directory is the user's choice
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -156,10 +157,16 @@ func updateCSV(file string, sections map[string]*section, order []string) error 
 	if err != nil {
 		return fmt.Errorf("%s: %w", file, err)
 	}
-	if len(lines) == 0 || sections[fullConditions] != nil {
+	if len(lines) == 0 {
 		lines = [][]string{{"scenario", "table", "row", "column", "value"}}
 	}
 	for _, name := range order {
+		if plain, delay, _ := strings.Cut(name, withSyncDelay); plain == fullConditions {
+			lines = append(lines[:1], slices.DeleteFunc(lines[1:], func(line []string) bool {
+				_, other, _ := strings.Cut(line[0], withSyncDelay)
+				return other == delay
+			})...)
+		}
 		var fresh [][]string
 		for _, t := range sections[name].tables {
 			for _, row := range t.rows {

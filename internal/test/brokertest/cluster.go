@@ -19,12 +19,18 @@ var durable atomic.Bool
 // disk, sync it as RabbitMQ does by default, and have none of the settings that only tests need.
 func UseDurable() { durable.Store(true) }
 
+var commonPreload testserver.Preload
+
+// UsePreload is for benchmarks. It makes the brokers that this process starts load a library. Call
+// it before the first one starts.
+func UsePreload(preload testserver.Preload) { commonPreload = preload }
+
 // startNodes starts n nodes and returns when all are ready and know each other. The first node
 // starts alone, because the others can only join it when it is ready. The others start in parallel.
 func startNodes(ctx context.Context, n int) ([]*Broker, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(n)*startTimeout)
 	defer cancel()
-	servers, err := testserver.Create(ctx, testserver.Order{Product: testserver.RabbitMQ, Nodes: n, Durable: durable.Load()}, ErrNoBroker)
+	servers, err := testserver.Create(ctx, testserver.Order{Product: testserver.RabbitMQ, Nodes: n, Durable: durable.Load(), Preload: commonPreload}, ErrNoBroker)
 	if err != nil {
 		return nil, err
 	}

@@ -162,9 +162,11 @@ func (s *servers) Create(order testserver.Order, created *testserver.Created) er
 func create(ctx context.Context, order testserver.Order) (*site, error) {
 	switch order.Product {
 	case testserver.RabbitMQ:
+		p := profileOf(order.Durable)
+		p.preload = order.Preload
 		return choose(order.Way,
-			func() (*site, error) { return dockerBrokers(ctx, profileOf(order.Durable), order.Nodes) },
-			func() (*site, error) { return localBrokers(ctx, profileOf(order.Durable), order.Nodes) })
+			func() (*site, error) { return dockerBrokers(ctx, p, order.Nodes) },
+			func() (*site, error) { return localBrokers(ctx, p, order.Nodes) })
 	case testserver.PostgreSQL:
 		return choose(order.Way,
 			func() (*site, error) { return dockerPostgres(ctx, order) },

@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"maps"
 	"strconv"
+	"strings"
+
+	"github.com/rabbitladder/ladder/internal/test/testserver"
 )
 
 // A profile is the configuration of a broker, apart from its addresses, names and paths.
@@ -13,6 +16,7 @@ type profile struct {
 	plugins  string // enabled_plugins
 	flags    string // of Erlang
 	durable  bool   // the data must be on disk
+	preload  testserver.Preload
 }
 
 // noTerms is an Erlang configuration file that sets nothing.
@@ -33,6 +37,19 @@ func (p profile) settings() map[string]string {
 	all := map[string]string{"rabbitmq.conf": p.config, "advanced.config": p.advanced, "enabled_plugins": p.plugins, "Erlang flags": p.flags}
 	maps.DeleteFunc(all, func(_, content string) bool { return content == noTerms })
 	return all
+}
+
+// envConfig returns rabbitmq-env.conf for a node that finds the preload's library at a path. Only
+// RabbitMQ's scripts read that file, so an image's entrypoint runs without the library.
+func (p profile) envConfig(library string) string {
+	if p.preload.Library == "" {
+		return ""
+	}
+	var config strings.Builder
+	for _, variable := range append([]string{"LD_PRELOAD=" + library}, p.preload.Env...) {
+		fmt.Fprintf(&config, "export %q\n", variable)
+	}
+	return config.String()
 }
 
 // testFlags stop idle schedulers of Erlang from spinning, which would take CPU time from the

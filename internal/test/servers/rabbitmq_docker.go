@@ -151,7 +151,7 @@ func brokerRequest(p profile, config, cookie string) testcontainers.ContainerReq
 	file := func(path string, mode int64, content string) testcontainers.ContainerFile {
 		return testcontainers.ContainerFile{ContainerFilePath: path, FileMode: mode, Reader: strings.NewReader(content)}
 	}
-	return testcontainers.ContainerRequest{
+	request := testcontainers.ContainerRequest{
 		Env: map[string]string{"TZ": dockerZone},
 		// The files belong to root until the image's entrypoint changes that. So everyone must be
 		// able to read all but the secret, for which Erlang forbids it.
@@ -162,6 +162,13 @@ func brokerRequest(p profile, config, cookie string) testcontainers.ContainerReq
 			file(dockerData+"/.erlang.cookie", 0o400, cookie),
 		},
 	}
+	if p.preload.Library != "" {
+		const library = "/etc/rabbitmq/preload.so"
+		request.Files = append(request.Files,
+			testcontainers.ContainerFile{HostFilePath: p.preload.Library, ContainerFilePath: library, FileMode: 0o755},
+			file("/etc/rabbitmq/rabbitmq-env.conf", 0o644, p.envConfig(library)))
+	}
+	return request
 }
 
 func dockerName(number int) string { return "ladder" + strconv.Itoa(number) }

@@ -133,7 +133,7 @@ func (s *localSite) node(p profile, number, n int, ports []int) (*localNode, err
 		config += joinConfig(localName(1))
 	}
 	dir := filepath.Join(s.dir, strings.TrimSuffix(name, "@localhost"))
-	files := map[string]string{"rabbitmq.conf": config, "enabled_plugins": p.plugins, "advanced.config": p.advanced, "env.conf": ""}
+	files := map[string]string{"rabbitmq.conf": config, "enabled_plugins": p.plugins, "advanced.config": p.advanced, "env.conf": p.envConfig(p.preload.Library)}
 	if err := os.MkdirAll(filepath.Join(dir, "conf.d"), 0o700); err != nil {
 		return nil, err
 	}

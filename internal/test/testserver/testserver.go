@@ -41,6 +41,16 @@ type Order struct {
 	// Durable makes a server keep its data on disk and wait for it. RabbitMQ also runs without the
 	// settings that only tests need.
 	Durable bool
+	Preload Preload
+}
+
+// Preload is a shared library that replaces functions of the C library in RabbitMQ and its tools.
+// It works only on Linux. The zero value loads nothing.
+type Preload struct {
+	// Library is a path on this machine. A container gets a copy of the file.
+	Library string
+	// Env configures the library. Each element has the form NAME=VALUE.
+	Env []string
 }
 
 // Server is a RabbitMQ node or a PostgreSQL server.
