@@ -42,7 +42,7 @@ LONG += ShortLivedQueuesAndAKilledBroker MoveKilledAgainAndAgain InspectAFullQue
 LONG += InspectStuckDeadLetters AlertsKnowWhatRabbitMQExports AlertsFireAndStaySilent AlarmLeavesNoHeldMessageOnItsWay
 LONG += Control ControlOfACluster PagesKeepNoBodies StopForAnHour Outage LateMessage
 LONG += WhenWillTheBacklogBeGone PageShowsABlockedLevel AlarmEndsAScan ScanWaitsForABurstBetweenLevels
-LONG += ChangeConvertsAQueue ChangeRenamesAQueue ChangeRetiresAQueue ChangeMovesToAnotherBroker
+LONG += ChangeConvertsAQueue ChangeRenamesAQueue ChangeRetiresAQueue ChangeMovesToAnotherBroker DelaysOfAYear
 LONG_PATTERN := TestFault($(subst $() ,|,$(LONG)))\b
 
 # The packages with tests that make test runs on a broker.
@@ -144,6 +144,7 @@ test-long: ## run the slowest fault tests, which the two targets above leave out
 	@scripts/ensure-postgres
 	@scripts/ensure-promtool
 	@scripts/ensure-chromium
+	@scripts/ensure-faketime
 	@$(WITHBROKER) $(SLOWTEST) -tags grafana -run '^$(LONG_PATTERN)' -p 2 -parallel 5 $(TESTFLAGS)
 
 # Watermill's tests have a data race of their own. With the tag stress they wait longer.

@@ -305,7 +305,11 @@ func StartPrivate(ctx context.Context) (*Broker, error) {
 // StartCluster starts a cluster of n nodes, as [StartPrivate] starts one. Each node can be killed,
 // started, paused and disconnected separately. The caller must close each of them.
 func StartCluster(ctx context.Context, n int) ([]*Broker, error) {
-	return startTwice(ctx, n, startNodes)
+	return startCluster(ctx, n, commonPreload)
+}
+
+func startCluster(ctx context.Context, n int, preload testserver.Preload) ([]*Broker, error) {
+	return startTwice(ctx, n, func(ctx context.Context, n int) ([]*Broker, error) { return startNodes(ctx, n, preload) })
 }
 
 // portTaken matches the errors of Docker and Erlang if another process has taken a port.

@@ -27,10 +27,10 @@ func UsePreload(preload testserver.Preload) { commonPreload = preload }
 
 // startNodes starts n nodes and returns when all are ready and know each other. The first node
 // starts alone, because the others can only join it when it is ready. The others start in parallel.
-func startNodes(ctx context.Context, n int) ([]*Broker, error) {
+func startNodes(ctx context.Context, n int, preload testserver.Preload) ([]*Broker, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(n)*startTimeout)
 	defer cancel()
-	servers, err := testserver.Create(ctx, testserver.Order{Product: testserver.RabbitMQ, Nodes: n, Durable: durable.Load(), Preload: commonPreload}, ErrNoBroker)
+	servers, err := testserver.Create(ctx, testserver.Order{Product: testserver.RabbitMQ, Nodes: n, Durable: durable.Load(), Preload: preload}, ErrNoBroker)
 	if err != nil {
 		return nil, err
 	}

@@ -208,10 +208,15 @@ var controlled = lazyBroker{find: func(ctx context.Context) (*Broker, error) {
 // it skips or fails the test like [For]. It waits while four other tests have their own brokers.
 func Cluster(tb testing.TB, n int) []*Broker {
 	tb.Helper()
+	return clusterWith(tb, n, commonPreload)
+}
+
+func clusterWith(tb testing.TB, n int, preload testserver.Preload) []*Broker {
+	tb.Helper()
 	testserver.Slow(tb)
 	clusters <- struct{}{}
 	tb.Cleanup(func() { <-clusters })
-	brokers, err := StartCluster(tb.Context(), n)
+	brokers, err := startCluster(tb.Context(), n, preload)
 	if err != nil {
 		testserver.GiveUp(tb, err)
 	}
