@@ -124,10 +124,14 @@ func (a *account) lateness(m *record) time.Duration {
 	return cmp.Or(m.arrived, time.Now()).Sub(slices.MaxFunc([]time.Time{m.due, m.accepted, a.brokerBack}, time.Time.Compare))
 }
 
+// pauseInterval is how often the replicas look for a pause. With the default, they would miss most
+// of the scenarios' short pauses.
+const pauseInterval = 5 * time.Second
+
 func (a *account) checkStart(m *record, c *call) {
 	a.checkDue(m, c.from)
 	a.checkNotStopped(m, c.from)
-	const noticed = 10 * time.Second // a consumer checks for a pause every five seconds
+	const noticed = 2 * pauseInterval
 	for _, p := range a.pauses {
 		if m.due.Sub(p.from) > noticed && p.contains(c.from) && a.faultsSince(p.from) == 0 {
 			a.violate(pauseIgnored, m.id, "its handler started %v into a pause", c.from.Sub(p.from))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
@@ -47,6 +48,7 @@ func (p *replica) consume(ctx context.Context, l *ladder.Ladder, config ladder.C
 	if err != nil {
 		return nil, err
 	}
+	fixture.Internals.Subscriber(c).SetPauseInterval(pauseInterval)
 	result := make(chan error, 1)
 	p.results = append(p.results, result)
 	go func() {
