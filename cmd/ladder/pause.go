@@ -78,6 +78,9 @@ func (c *pauseCommand) Run(ctx context.Context, flags *ladderFlags, stdio stream
 		fmt.Fprintf(stdio.out, "Still at work: %s. A consumer may be finishing its messages, or be on a node that is down: run the command again to see.\n"+
 			"A consumer ignores the pause if it uses another library or another ladder, or lacks the permission to see the pause.\n",
 			pluralize(consumers, "consumer"))
+		if c.For != nil && time.Now().After(result.Until) {
+			fmt.Fprintln(stdio.out, "The pause's time is over. Consumers can miss a pause of less than 20 seconds.")
+		}
 	}
 	if err == nil && consumers > 0 {
 		return errors.Join(errFindings, errReported)

@@ -24,6 +24,7 @@ func TestPauseAndResume(t *testing.T) {
 	r = try("pause", "inbox", "--wait", "1s")
 	assert.Equal(t, exitFindings, r.code)
 	assert.Contains(t, r.out, "Still at work: 1 consumer.")
+	assert.NotContains(t, r.out, "can miss")
 	assert.JSONEq(t, `{"queue": "inbox", "paused": true, "consumers": 1}`, try("--management-url=", "pause", "inbox", "--wait", "1s", "-o", "json").out)
 	require.NoError(t, ch.Cancel("raw", false))
 	assert.Contains(t, do("pause inbox").out, "No consumer takes new messages")
@@ -36,6 +37,10 @@ func TestPauseAndResume(t *testing.T) {
 
 	assert.JSONEq(t, `{"queue": "inbox", "paused": false, "was_paused": true}`, do("resume inbox -o json").out)
 	assert.Contains(t, do("resume inbox").out, "inbox was not paused")
+
+	_, err = ch.Consume("inbox", "again", false, false, false, false, nil)
+	require.NoError(t, err)
+	assert.Contains(t, try("pause", "inbox", "--for", "5s", "--wait", "5s").out, "can miss a pause")
 }
 
 func TestMigrateKeepsQueuesPaused(t *testing.T) {
