@@ -136,7 +136,7 @@ func (c *Subscriber) runEpoch(ctx, untilRejoin context.Context, ep *epoch, start
 	epochCtx, end := context.WithCancel(ctx)
 	defer end()
 	if !c.config.Passive {
-		go c.config.KeepBound(epochCtx, ep.session)
+		c.renewing.Go(func() { c.config.KeepBound(epochCtx, ep.session) })
 	}
 	switch {
 	case !await.Signal(ctx, start):

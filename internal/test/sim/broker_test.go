@@ -30,6 +30,7 @@ type broker struct {
 	checker      *checker
 	version      string
 	confirmDelay time.Duration
+	bindDelay    time.Duration // of the answer to a binding
 	commandTime  time.Duration // of the metadata store, which runs one command at a time
 
 	connections  []*connection

@@ -183,7 +183,11 @@ func (ch *channel) bind(d *decoder, reply method) {
 	if e := ch.broker.exchanges[source]; !slices.Contains(e.bindings, added) {
 		e.bindings = append(e.bindings, added)
 	}
-	if !options.has(bindNoWait) {
+	switch {
+	case options.has(bindNoWait):
+	case ch.broker.bindDelay > 0:
+		ch.broker.after(ch.broker.bindDelay, func() { ch.send(reply) })
+	default:
 		ch.send(reply)
 	}
 }

@@ -1,15 +1,19 @@
 package sim_test
 
 import (
+	"context"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/inside"
 )
 
 // This file tests what consumers do on the broker while no message arrives.
@@ -153,5 +157,31 @@ func TestDeclaringForARetryRenewsTheBindings(t *testing.T) {
 		s.await(s.startPublisher(), "the publisher")
 		s.deleteBindings(s.ladder.EntryQueue(workQueue), s.ladder.EntryQueue(workQueue))
 		assert.True(t, s.isBoundAfter(failing.handlerTime+time.Second))
+	})
+}
+
+// Otherwise the renewal could undo an Unbind that follows Run.
+func TestShutdownWaitsForARenewal(t *testing.T) {
+	t.Parallel()
+	whileIdle(t, scenario{}, func(s *simulation) {
+		shared := s.connect(&client{name: "consumers"}) // the other consumer keeps it open
+		start := func(queue string) (c *ladder.Consumer, stop func()) {
+			c, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: shared, Queue: queue, Destinations: []string{queue}})
+			require.NoError(s.t, err)
+			ctx, cancel := context.WithCancel(s.t.Context())
+			var running sync.WaitGroup
+			running.Go(func() { s.checkStop(queue, c.Run(ctx, s.handler(nil))) })
+			<-c.Ready()
+			return c, func() { cancel(); running.Wait() }
+		}
+		_, stopOther := start("other")
+		defer stopOther()
+		c, stop := start(workQueue)
+		s.broker.update(func() { s.broker.bindDelay = 200 * time.Millisecond })
+		inside.Of(s.ladder).BinderOf(c).Renewal().Request()
+		synctest.Wait()
+		stop()
+		s.deleteBindings("", "")
+		assert.False(t, s.isBoundAfter(time.Second))
 	})
 }
