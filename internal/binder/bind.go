@@ -24,13 +24,14 @@ func (b *Binder) Bind(ctx context.Context, on *session.Session, destinations []s
 	return b.bind(ctx, on, destinations, b.bindEntry)
 }
 
-func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []string, bindEntry func(context.Context, *session.Session) error) error {
+func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []string, bindEntry func(context.Context, *session.Session) error) (err error) {
+	defer func() { b.bindFailed.Store(err != nil) }()
 	b.usesShared.Store(false)
 	direct, movable := b.splitDestinations(destinations)
 	// Bind the direct destinations first. They include RetryDestination, which earlier versions of
 	// this library need. A failure means that the ladder was removed, or that the user lacks
 	// permission to bind the queue. In both cases an entry queue would be useless.
-	err := b.bindEach(ctx, on, b.queue, direct)
+	err = b.bindEach(ctx, on, b.queue, direct)
 	if err != nil && !errors.Is(err, session.ErrAccessRefused) {
 		return err
 	}

@@ -65,7 +65,8 @@ type Binder struct {
 	isolated            atomic.Bool // the last known state; only a guess while isolatedKnown is false
 	isolatedKnown       atomic.Bool
 	shortLived          atomic.Bool
-	usesShared          atomic.Bool // the last binding has gone through the shared entry queue, or will next time
+	usesShared          atomic.Bool // the route passes through the shared entry queue
+	bindFailed          atomic.Bool // unlike bindErr, this includes temporary errors
 	sharedRefused       atomic.Bool // like entryRefused, for the shared entry queue
 	warnDirectOnce      sync.Once
 	warnNoEntryOnce     sync.Once

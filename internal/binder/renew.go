@@ -66,24 +66,30 @@ func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destination
 func (b *Binder) requestRenewals(ctx context.Context, on *session.Session, destinations []string, timeout time.Duration) {
 	slot := b.group.renewals.Join(b.renewalCalls(destinations))
 	defer slot.Leave()
-	_ = await.Sleep(ctx, b.checkInterval) // the queue has just been bound
+	if !b.bindFailed.Load() {
+		_ = await.Sleep(ctx, b.checkInterval) // the queue has just been bound
+	}
 	// A random start spreads the renewals of consumers that have started together.
-	elapsed := b.checkInterval + rand.N(b.renewInterval-b.checkInterval+1)
+	elapsed := rand.N(b.renewInterval - b.checkInterval + 1)
 	for {
 		round, ok := slot.Wait(ctx, stagger.Limit{Rate: renewalCallsPerSecond, MinRound: b.checkInterval})
 		if !ok {
 			return
 		}
 		elapsed += round
-		if elapsed >= b.renewInterval || b.BindErr() != nil || b.checkRoute(ctx, on, timeout) != nil {
+		due := elapsed+round > b.renewInterval // the next round would be too late
+		if due {
+			elapsed = 0
+		}
+		if due || b.bindFailed.Load() || b.checkRoute(ctx, on, timeout) != nil {
 			b.renewal.Request()
 		}
-		elapsed %= b.renewInterval
 	}
 }
 
 // checkRoute returns nil if the queues and exchanges between the ladder and the consumer's queue
-// exist. An exchange comes last, because the broker would count the messages of a queue there.
+// exist. The last request is for an exchange, because only that request gets an answer, and
+// answering for a queue makes the broker count its messages.
 func (b *Binder) checkRoute(ctx context.Context, on *session.Session, timeout time.Duration) error {
 	queue, exchange := declare.QueueExistsRequest, declare.ExchangeExistsRequest
 	var requests []session.Request

@@ -123,7 +123,8 @@ func (w *pauseWatcher) untilPaused(ctx context.Context, on *session.Session) (co
 		_, ok := w.pollSlot.Wait(ctx, stagger.Limit{MinRound: w.pauseInterval})
 		return ok
 	}
-	var poll, nextHint, nextMark int // the number of this poll, and of those that may check again
+	// nextHint and nextMark are the first polls that may check again after a refusal.
+	var poll, nextHint, nextMark int
 	return cancelWhen(ctx, wait, func(ctx context.Context) bool {
 		poll++
 		if poll >= nextHint {
