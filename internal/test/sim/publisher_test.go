@@ -82,7 +82,7 @@ func TestPublishersThatConnectTogetherAllGetReady(t *testing.T) {
 			require.NoError(t, err)
 			publishers.Go(func() {
 				assert.NoError(t, p.Ping(ctx))
-				_ = p.Close(t.Context())
+				_ = p.Close(ctx)
 			})
 		}
 		publishers.Wait()
