@@ -11,6 +11,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/stagger"
+	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
 // This file keeps a queue bound. AMQP cannot ask whether a binding exists, so the consumer binds
@@ -81,16 +82,16 @@ func (b *Binder) requestRenewals(ctx context.Context, on *session.Session, desti
 		if due {
 			elapsed = 0
 		}
-		if due || b.bindFailed.Load() || b.checkRoute(ctx, on, timeout) != nil {
+		if due || b.bindFailed.Load() || !b.checkRoute(ctx, on, timeout) {
 			b.renewal.Request()
 		}
 	}
 }
 
-// checkRoute returns nil if the queues and exchanges between the ladder and the consumer's queue
+// checkRoute reports whether the queues and exchanges between the ladder and the consumer's queue
 // exist. The last request is for an exchange, because only that request gets an answer, and
 // answering for a queue makes the broker count its messages.
-func (b *Binder) checkRoute(ctx context.Context, on *session.Session, timeout time.Duration) error {
+func (b *Binder) checkRoute(ctx context.Context, on *session.Session, timeout time.Duration) bool {
 	queue, exchange := declare.QueueExistsRequest, declare.ExchangeExistsRequest
 	var requests []session.Request
 	if b.entryExists.Load() {
@@ -100,9 +101,14 @@ func (b *Binder) checkRoute(ctx context.Context, on *session.Session, timeout ti
 		shared := entry.SharedQueue(b.names.Ladder)
 		requests = append(requests, queue(shared), exchange(shared), exchange(entry.SharedInput(b.names.Ladder)), exchange(b.names.Presence()))
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout) // detached as in KeepBound
+	call, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout) // detached as in KeepBound
 	defer cancel()
-	return on.Pipeline(ctx, append(requests, exchange(b.ladder.DeliveryExchange()))...)
+	err := session.Explain(on.Pipeline(call, append(requests, exchange(b.ladder.DeliveryExchange()))...))
+	if ctx.Err() == nil && errors.Is(err, session.ErrMissing) {
+		b.logger.Warn("ladder: part of the queue's route was deleted, binding again; messages may have been parked",
+			"queue", b.queue, "missing", err, suggest.Key, b.hints.Command("status"))
+	}
+	return err == nil
 }
 
 // renewalCalls returns how many calls a renewal makes if nothing is missing.

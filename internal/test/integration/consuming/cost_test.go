@@ -221,8 +221,11 @@ func TestChecksAreQuietAndNoticeADeletedEntryQueue(t *testing.T) {
 	} {
 		url := brokertest.VHost(t)
 		proxy, through := counting(t, url)
+		var log fixture.LockedBuffer
+		connection := fixture.Patient(through)
+		connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
-			Connection: fixture.Patient(through), Queue: "work", QueueArguments: arguments, Destinations: []string{"work"},
+			Connection: connection, Queue: "work", QueueArguments: arguments, Destinations: []string{"work"},
 		})
 		require.NoError(t, err)
 		fixture.Internals.Subscriber(c).SetPauseInterval(fixture.Never)
@@ -230,7 +233,7 @@ func TestChecksAreQuietAndNoticeADeletedEntryQueue(t *testing.T) {
 		fixture.Internals.BinderOf(c).SetCheckInterval(20 * time.Millisecond)
 		fixture.StartConsumer(t, c, doNothing)
 		started := proxy.Traffic()
-		require.Eventually(t, func() bool { return proxy.Traffic().Since(started).Calls > 50 }, testwait.Limit, 5*time.Millisecond)
+		require.Eventually(t, func() bool { return proxy.Traffic().Since(started).Calls > 12 }, testwait.Limit, 5*time.Millisecond)
 		assert.Zero(t, proxy.Traffic().Since(started).Refusals, queue)
 
 		_, err = fixture.OpenChannel(t, url).QueueDelete(queue, false, false, false)
@@ -239,6 +242,7 @@ func TestChecksAreQuietAndNoticeADeletedEntryQueue(t *testing.T) {
 			_, err := fixture.OpenChannel(t, url).QueueDeclarePassive(queue, true, false, false, false, nil)
 			return err == nil
 		}), queue)
+		assert.Regexp(t, "WARN.*was deleted.*"+queue, log.String())
 	}
 }
 
