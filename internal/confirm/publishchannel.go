@@ -281,6 +281,9 @@ func (a *attempt) run(ctx context.Context) {
 		return
 	}
 	pc.awaitResponse(confirm.Done(), a.message)
+	if !isClosed(confirm.Done()) {
+		return // the session has ended, which amqp091-go reports before it closes the channels
+	}
 	if !confirm.Acked() && pc.channel.IsClosed() {
 		// This is not a real nack. When a channel closes, amqp091-go marks it closed and then
 		// resolves all outstanding confirms as not acked.

@@ -2,6 +2,7 @@ package sim_test
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -86,6 +87,35 @@ func TestPublishersThatConnectTogetherAllGetReady(t *testing.T) {
 			})
 		}
 		publishers.Wait()
+		time.Sleep(stallLimit)
+	})
+}
+
+// amqp091-go announces the end of a connection before it closes the channels, one after the other.
+// Messages on many channels make it likely that one of them looks at its confirm in between.
+func TestCutBeforeTheConfirmIsNeverSafeToRetry(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newSimulation(t, &scenario{version: newVersion, ladderType: ladder.Quorum, confirmDelay: time.Second}, new(history))
+		p, err := ladder.NewPublisher(s.ladder, ladder.PublisherConfig{Connection: s.connect(&client{name: "publisher"})})
+		require.NoError(t, err)
+		batch := make([]ladder.Message, 60)
+		for i := range batch {
+			batch[i] = ladder.Message{Destination: workQueue, Delay: time.Second << (i % levels), Publishing: amqp.Publishing{Body: []byte("cut")}}
+		}
+		wrong := 0
+		for range 100 {
+			require.NoError(t, p.Ping(t.Context()))
+			s.broker.after(time.Second/2, func() { s.broker.restart(time.Minute) })
+			for _, err := range send(t.Context(), p, batch) {
+				if ladder.SafeToRetry(err) || errors.Is(err, ladder.ErrNacked) || !errors.Is(err, ladder.ErrOutcomeUnknown) {
+					wrong++
+				}
+			}
+			time.Sleep(time.Minute)
+		}
+		assert.Zero(t, wrong)
+		require.NoError(t, p.Close(t.Context()))
 		time.Sleep(stallLimit)
 	})
 }
