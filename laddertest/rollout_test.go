@@ -132,3 +132,16 @@ func TestMissingHandlerIsNamedInTheLogAndInTheReason(t *testing.T) {
 		})
 	}
 }
+
+func TestPermanentFailsAnUnknownDestinationAtOnce(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		b.Consume(ladder.ConsumerConfig{Queue: "mailer", Destinations: []string{"receipt"}}, func(ctx context.Context, d *ladder.Delivery) error {
+			return ladder.Permanent(ladder.Mux{}.Handle(ctx, d))
+		})
+		publishMany(t, b, "receipt", 1)
+		b.Advance(0)
+		require.Len(t, b.Failed("mailer"), 1)
+		assert.Contains(t, b.Failed("mailer")[0].Failure.Reason, "no handler")
+	})
+}
