@@ -159,9 +159,16 @@ func (c *Subscriber) waitToSubscribe(ctx context.Context, ep *epoch) error {
 	return nil
 }
 
-// acquirePermit waits for a permit. It returns the zero Permit if ctx ends first.
+// acquirePermit waits for a permit. It returns the zero Permit if ctx ends first. ctx must end at a
+// shutdown.
 func (c *Subscriber) acquirePermit(ctx context.Context, s *subscription) (gate.Permit, error) {
 	for {
+		// Go ends a context before its children. A handler may therefore have seen the shutdown
+		// and requeued its message, although ctx has not ended yet.
+		if s.contexts.Running.Err() != nil {
+			<-ctx.Done()
+			return gate.Permit{}, nil
+		}
 		permit, state := c.config.Gate.Take()
 		switch {
 		case permit.Granted():

@@ -314,30 +314,54 @@ func TestConsumerShutdownTimeout(t *testing.T) {
 	}
 }
 
+// Go ends a context before its children. A lateChildren stretches that gap to a second.
+type lateChildren struct{ context.Context }
+
+func (lateChildren) Value(any) any { return nil }
+
+func (c lateChildren) AfterFunc(f func()) func() bool {
+	return context.AfterFunc(c.Context, func() { time.AfterFunc(time.Second, f) })
+}
+
 // TestConsumerHandlerWithTheProgramsContext has a handler that uses Run's context, as if a signal
 // had ended it.
 func TestConsumerHandlerWithTheProgramsContext(t *testing.T) {
 	t.Parallel()
-	l, url := fixture.Small(t), brokertest.VHost(t)
-	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}})
-	require.NoError(t, err)
-	ctx, cancel := context.WithCancel(t.Context())
-	begun, ended := make(chan struct{}), make(chan error, 1)
-	go func() {
-		ended <- c.Run(ctx, func(context.Context, *ladder.Delivery) error {
-			close(begun)
-			<-ctx.Done()
-			return fmt.Errorf("a query: %w", ctx.Err())
+	asPart := func(c *ladder.Consumer, ctx context.Context, h ladder.Handler) error {
+		return ladder.Run(ctx, c.With(h))
+	}
+	for name, way := range map[string]struct {
+		run func(*ladder.Consumer, context.Context, ladder.Handler) error
+		key func(*ladder.Delivery) string
+	}{
+		"Consumer.Run": {run: (*ladder.Consumer).Run},
+		"with a key":   {run: (*ladder.Consumer).Run, key: func(*ladder.Delivery) string { return "ann" }},
+		"ladder.Run":   {run: asPart},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l, url := fixture.Small(t), brokertest.VHost(t)
+			c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Key: way.key})
+			require.NoError(t, err)
+			ctx, cancel := context.WithCancel(t.Context())
+			var calls atomic.Int64
+			ended := make(chan error, 1)
+			go func() {
+				ended <- way.run(c, lateChildren{ctx}, func(context.Context, *ladder.Delivery) error {
+					calls.Add(1)
+					cancel()
+					return fmt.Errorf("a query: %w", ctx.Err())
+				})
+			}()
+			fixture.Receive(t, c.Ready())
+			p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+			require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
+			require.NoError(t, fixture.Receive(t, ended))
+			fixture.WaitForCount(t, url, "work", 1)
+			assert.EqualValues(t, 1, calls.Load(), "no handler starts during the shutdown")
+			assert.Equal(t, 1, attemptInQueue(t, l, url), "an attempt that the shutdown has ended is not counted")
 		})
-	}()
-	fixture.Receive(t, c.Ready())
-	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
-	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
-	fixture.Receive(t, begun)
-	cancel()
-	require.NoError(t, fixture.Receive(t, ended))
-	fixture.WaitForCount(t, url, "work", 1)
-	assert.Equal(t, 1, attemptInQueue(t, l, url), "an attempt that the shutdown has ended is not counted")
+	}
 }
 
 // attemptInQueue returns the attempt of the message in the queue work.
