@@ -19,7 +19,9 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/redact"
+	"github.com/rabbitladder/ladder/internal/safe"
 )
 
 // Config configures a session. All fields except TLS, SASL, Quota, MayHold and Dial are required.
@@ -214,7 +216,8 @@ func dialURL(ctx context.Context, config Config, url string) (*amqp.Connection, 
 			}
 			client := tls.Client(socket, secure)
 			frames = newHeaderFilter(client)
-			return frames, client.HandshakeContext(ctx)
+			// HandshakeContext would wait for a callback of the tls.Config that hangs.
+			return frames, await.Call(ctx, func() error { return client.HandshakeContext(ctx) })
 		},
 	}
 	if amqpConfig.SASL, err = authMechanisms(ctx, config, url, properties); err != nil {
@@ -306,7 +309,7 @@ func authMechanisms(ctx context.Context, config Config, url string, properties a
 	var given []amqp.Authentication
 	var err error
 	if config.SASL != nil {
-		given, err = config.SASL(ctx)
+		given, err = callSASL(ctx, config)
 	}
 	if given == nil && err == nil {
 		given, err = urlAuthMechanisms(url)
@@ -316,6 +319,20 @@ func authMechanisms(ctx context.Context, config Config, url string, properties a
 		all[i] = authWithReason{mechanism, properties}
 	}
 	return all, err
+}
+
+// callSASL returns when ctx ends, even if Config.SASL does not, because the usual sources of tokens
+// take no context.
+func callSASL(ctx context.Context, config Config) ([]amqp.Authentication, error) {
+	var mechanisms []amqp.Authentication
+	call := func() (err error) {
+		mechanisms, err = config.SASL(ctx)
+		return err
+	}
+	if err := await.Call(ctx, func() error { return safe.Call(call) }); err != nil {
+		return nil, fmt.Errorf("Connection.SASL: %w", err)
+	}
+	return mechanisms, nil
 }
 
 func urlAuthMechanisms(url string) ([]amqp.Authentication, error) {

@@ -10,7 +10,6 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/safe"
 )
 
@@ -98,19 +97,14 @@ func (s *Session) renewTokens(ctx context.Context) {
 func (s *Session) fetchToken(ctx context.Context, current token) (token, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.config.DialTimeout)
 	defer cancel()
-	var password string
-	fetch := func() error {
-		mechanisms, err := s.config.SASL(ctx)
-		if mechanisms == nil {
-			mechanisms = s.conn.Config.SASL // nil stands for the URL's login, which never changes
-		}
-		_, password = credentials(mechanisms)
-		return err
-	}
-	// Config.SASL may ignore ctx, because the usual sources of tokens take no context.
-	if err := await.Call(ctx, func() error { return safe.Call(fetch) }); err != nil {
+	mechanisms, err := callSASL(ctx, s.config)
+	if err != nil {
 		return token{}, err
 	}
+	if mechanisms == nil {
+		mechanisms = s.conn.Config.SASL // nil stands for the URL's login, which never changes
+	}
+	_, password := credentials(mechanisms)
 	fresh, ok := parseToken(password)
 	if !ok || password != current.password && !fresh.expires.After(current.expires) {
 		return token{}, errors.New("Connection.SASL returned no token with a later expiry")

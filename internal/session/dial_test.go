@@ -1,0 +1,74 @@
+package session
+
+import (
+	"context"
+	"crypto/tls"
+	"log/slog"
+	"net"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// Each case calls fault() in a function of the user that runs while a connection opens.
+func TestCallbackThatHangsOrPanicsFailsOneAttempt(t *testing.T) {
+	t.Parallel()
+	web := httptest.NewTLSServer(nil) // only for its certificate
+	web.Close()
+	inSASL := func(config *Config, fault func()) {
+		config.SASL = func(context.Context) ([]amqp.Authentication, error) { fault(); return nil, nil }
+	}
+	inTLS := func(config *Config, fault func()) {
+		config.TLS.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { fault(); return new(tls.Certificate), nil }
+	}
+	hang := func() { time.Sleep(time.Hour) }
+	for name, c := range map[string]struct {
+		install func(*Config, func())
+		fault   func()
+		warning string
+	}{
+		"SASL hangs":  {inSASL, hang, "Connection.SASL: context deadline exceeded"},
+		"SASL panics": {inSASL, func() { panic("a bug") }, "Connection.SASL: panic: a bug"},
+		"TLS hangs":   {inTLS, hang, "context deadline exceeded"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				b := new(tokenBroker)
+				config := Config{
+					URLs: []string{"amqps://localhost?heartbeat=0"}, DialTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second,
+					TLS: &tls.Config{InsecureSkipVerify: true},
+					Dial: func(context.Context, string, string) (net.Conn, error) {
+						client, server := net.Pipe()
+						go b.serve(tls.Server(server, &tls.Config{Certificates: web.TLS.Certificates, ClientAuth: tls.RequestClientCert, SessionTicketsDisabled: true}))
+						return client, nil
+					},
+				}
+				began := time.Now()
+				c.install(&config, func() {
+					if time.Since(began) < time.Second {
+						c.fault()
+					}
+				})
+				patient := NewReconnector(config, slog.New(slog.NewTextHandler(b, nil)), Events{})
+				closing := NewReconnector(config, slog.New(slog.DiscardHandler), Events{})
+				synctest.Wait()
+				require.NoError(t, closing.Close(t.Context()))
+				assert.Zero(t, time.Since(began), "Close has waited")
+
+				s, err := patient.Ready(t.Context())
+				require.NoError(t, err)
+				assert.Less(t, time.Since(began), 11*time.Second)
+				assert.Regexp(t, "WARN.*connecting failed.*"+c.warning, b.logged())
+				s.Drop(errClosedLocally)
+				require.NoError(t, patient.Close(t.Context()))
+				time.Sleep(time.Hour)
+			})
+		})
+	}
+}
