@@ -263,8 +263,9 @@ func (entrySetup) Needs() session.Setup { return nil }
 type Group struct {
 	renewals stagger.Schedule
 
-	mu    sync.Mutex
-	marks map[string]*markState
+	mu      sync.Mutex
+	marks   map[string]*markState
+	running []*Binder // one element for each running call of KeepBound
 }
 
 // A markState remembers whether a marker exchange existed at the last check. Each check must guess

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/await"
@@ -47,15 +48,44 @@ func (r Renewal) Request() {
 // Renewal returns the Binder's Renewal.
 func (b *Binder) Renewal() Renewal { return b.renewal }
 
+// Renew requests a renewal from each of the group's Binders that keeps a queue bound to the ladder.
+func (g *Group) Renew(ladder string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, b := range g.running {
+		if b.names.Ladder == ladder {
+			b.renewal.Request()
+		}
+	}
+}
+
+func (g *Group) join(b *Binder) (leave func()) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.running = append(g.running, b)
+	return func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		i := slices.Index(g.running, b)
+		g.running = slices.Delete(g.running, i, i+1)
+	}
+}
+
 // KeepBound binds the queue repeatedly until ctx ends, in case a binding or the whole ladder was
 // deleted. It never declares the ladder, which an operator may have removed on purpose.
 func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destinations []string, timeout time.Duration) {
+	defer b.group.join(b)()
 	go b.requestRenewals(ctx, on, destinations, timeout)
 	for await.Signal(ctx, b.renewal) {
+		done, err := on.AcquireStartSlot(ctx) // Group.Renew can wake hundreds of consumers
+		if err != nil {
+			return
+		}
 		// Detach from ctx, because cancelling a call closes the shared connection.
 		setup, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
-		err := b.bind(setup, on, destinations, b.renewEntry)
+		err = b.bind(setup, on, destinations, b.renewEntry)
 		cancel()
+		done()
 		if ctx.Err() == nil && (err == nil || session.Refused(err) || errors.Is(err, ErrSwitching)) {
 			b.SetBindErr(err)
 		}

@@ -68,7 +68,7 @@ const (
 	startSlotTimeout = 5 * time.Second
 )
 
-// AcquireStartSlot waits until a starting consumer may declare its objects. Call done() afterwards.
+// AcquireStartSlot waits until a consumer may declare or bind its objects. Call done() afterwards.
 func (s *Session) AcquireStartSlot(ctx context.Context) (done func(), err error) {
 	select {
 	case s.slots.consumerStarts <- struct{}{}:

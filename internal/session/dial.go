@@ -24,7 +24,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/safe"
 )
 
-// Config configures a session. All fields except TLS, SASL, Quota, MayHold and Dial are required.
+// Config configures a session. TLS, SASL, AfterSetUp, Quota, MayHold and Dial are optional.
 type Config struct {
 	// URLs are AMQP URLs of one broker or of the nodes of a cluster.
 	URLs []string
@@ -43,6 +43,8 @@ type Config struct {
 	WriteTimeout time.Duration
 	// SetupTimeout limits how long opening a channel or running a [Setup] may take.
 	SetupTimeout time.Duration
+	// AfterSetUp is called whenever a Setup has succeeded. It must not block.
+	AfterSetUp func(Setup)
 	// Quota, if not nil, limits the channels of publishers. Several sessions can share a Quota.
 	Quota *Quota
 	// MayHold lets tests replace the version check in [Session.MayHold].

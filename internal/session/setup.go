@@ -125,6 +125,9 @@ func (s *Session) runSetup(setup Setup, r *setupRun, missingAt time.Time, missin
 	case missingErr != nil && setup.Needs() == nil:
 		s.logger.Warn("ladder: missing objects were declared again", WithHelp(setup, "connection", s.config.Name, "missing", missingErr)...)
 	}
+	if r.err == nil && s.config.AfterSetUp != nil {
+		s.config.AfterSetUp(setup)
+	}
 }
 
 // PipelineSetup is like Pipeline, for the hundreds of requests of a large [Setup]. Once such a

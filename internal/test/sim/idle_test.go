@@ -2,12 +2,14 @@ package sim_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -183,5 +185,42 @@ func TestShutdownWaitsForARenewal(t *testing.T) {
 		stop()
 		s.deleteBindings("", "")
 		assert.False(t, s.isBoundAfter(time.Second))
+	})
+}
+
+// The consumers' checks find nothing missing if a publisher has already declared the ladder again.
+func TestDeclaringTheLadderRenewsTheBindings(t *testing.T) {
+	t.Parallel()
+	whileIdle(t, scenario{}, func(s *simulation) {
+		shared := s.connect(&client{name: "service"})
+		ctx, stop := context.WithCancel(s.t.Context())
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer stop()
+		const consumers = 100
+		for i := range consumers {
+			queue := fmt.Sprint("queue", i)
+			c, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: shared, Queue: queue, Destinations: []string{"news"}})
+			require.NoError(s.t, err)
+			running.Go(func() { s.checkStop(queue, c.Run(ctx, s.handler(nil))) })
+			<-c.Ready()
+		}
+		equalLadder, err := ladder.New(s.ladder.Config())
+		require.NoError(s.t, err)
+		for round, l := range []*ladder.Ladder{s.ladder, equalLadder} {
+			time.Sleep(time.Second)
+			s.broker.update(func() { clear(s.broker.exchanges) })
+			p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: shared})
+			require.NoError(s.t, err)
+			s.broker.update(func() { s.checker.publishing(plannedMessage{name: "first"}) })
+			require.NoError(s.t, p.PublishDelayed(ctx, "news", time.Second, amqp.Publishing{Body: []byte("first")}))
+			require.NoError(s.t, p.Close(ctx))
+			time.Sleep(2 * time.Second)
+			s.broker.update(func() {
+				for i := range consumers {
+					require.Len(s.t, s.broker.queues[fmt.Sprint("queue", i)].ready, round+1)
+				}
+			})
+		}
 	})
 }
