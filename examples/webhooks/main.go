@@ -80,6 +80,6 @@ func consumerConfig(rabbit *ladder.Connection) ladder.ConsumerConfig {
 		// A customer can be gone for good, or fail on and off for hours. So limit an event's age, and
 		// not its attempts.
 		MaxAge: 24 * time.Hour,
-		Retry:  ladder.ExponentialBackoff{MaxAttempts: -1},
+		Retry:  ladder.ExponentialBackoff{MaxAttempts: -1, Max: 5 * time.Minute},
 	}
 }

@@ -98,7 +98,7 @@ func (p Permit) ReportUnavailable(id string, wait time.Duration, cause error) (c
 	return counts
 }
 
-// Spare reports whether a failure is free although ReportUnavailable has counted it, and if so,
+// Spare reports whether a failure may be free although ReportUnavailable has counted it, and if so,
 // when to try again. first and last are the times of the message's earlier counted failures.
 //
 // A key often has a single message, which would pay for tripping the breaker of each replica, and

@@ -77,7 +77,7 @@ func webhooks(rabbit *ladder.Connection) ladder.ConsumerConfig {
 		},
 		HandlerTimeout: 10 * time.Second,
 		MaxAge:         24 * time.Hour,
-		Retry:          ladder.ExponentialBackoff{MaxAttempts: -1}, // MaxAge ends the retries
+		Retry:          ladder.ExponentialBackoff{MaxAttempts: -1, Max: 5 * time.Minute}, // MaxAge ends the retries
 	}
 	// docs: end
 	return config
