@@ -228,7 +228,7 @@ soak: ## publish and consume through cut connections for SOAKTIME (default 5m), 
 
 .PHONY: golden
 golden: ## write missing golden files, and docs/explain.html anew
-	$(GO) test . ./ops ./ladderui $(BUILDARGS) -run TestGolden -update
+	$(GO) test . ./ops ./laddertest ./ladderui $(BUILDARGS) -run TestGolden -update
 
 .PHONY: fmt
 fmt: ## format the code
