@@ -36,7 +36,7 @@ func (r *rescheduler) prepare(level int, raw amqp.Delivery) (*waitingMessage, er
 		return nil, err
 	}
 	d := l.ParseDelivery(raw)
-	if r.targetRoutes != nil {
+	if r.mode == moving {
 		if destination, err = resolveDestination(r.targetRoutes, destination, d); err != nil {
 			return nil, err
 		}

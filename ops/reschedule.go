@@ -44,7 +44,7 @@ import (
 //
 // Realign needs a ladder of this library's own format, and the management API to compare clocks.
 func (o *Operator) Realign(ctx context.Context, progress func(Result)) (Result, error) {
-	r, err := o.newPass(ctx, progress)
+	r, err := o.newPass(ctx, realigning, progress)
 	if err != nil {
 		return Result{}, err
 	}
@@ -55,7 +55,7 @@ func (o *Operator) Realign(ctx context.Context, progress func(Result)) (Result, 
 }
 
 // newPass returns a rescheduler that republishes messages into their own ladder.
-func (o *Operator) newPass(ctx context.Context, progress func(Result)) (*rescheduler, error) {
+func (o *Operator) newPass(ctx context.Context, mode passMode, progress func(Result)) (*rescheduler, error) {
 	switch {
 	case o.dryRun:
 		return nil, errDryRunUnsupported
@@ -63,15 +63,25 @@ func (o *Operator) newPass(ctx context.Context, progress func(Result)) (*resched
 		return nil, fmt.Errorf("%w: %s: messages of other programs do not say reliably when they are due", ladder.ErrInvalidConfig, o.client.Ladder)
 	}
 	margin, err := o.measureClockMargin(ctx)
-	return &rescheduler{from: o, to: o, progress: progress, clockMargin: margin, pass: rand.Text()[:10]}, err
+	return &rescheduler{mode: mode, from: o, to: o, progress: progress, clockMargin: margin, pass: rand.Text()[:10]}, err
 }
+
+// A passMode is the operation that a rescheduler performs.
+type passMode int
+
+const (
+	moving     passMode = iota // to another ladder
+	realigning                 // within the ladder
+	scanning                   // like realigning, but the caller sees each message and can stop it
+)
 
 // A rescheduler republishes waiting messages, each with the rest of its delay.
 type rescheduler struct {
+	mode          passMode
 	from, to      *Operator
-	targetRoutes  *snapshot.Resolver // the target ladder's bindings; nil unless messages are moved
-	pass          string             // begins the wire.HeaderPass of each copy; "" if messages are moved
-	scan          *levelScan         // can be nil
+	targetRoutes  *snapshot.Resolver // the target ladder's bindings; only for moving
+	pass          string             // begins the wire.HeaderPass of each copy; not for moving
+	scan          *levelScan         // only for scanning
 	limiter       backpressure.Limiter
 	clockMargin   time.Duration
 	progress      func(Result)
@@ -82,7 +92,7 @@ type rescheduler struct {
 }
 
 func (r *rescheduler) run(ctx context.Context, f func(*session.Session) error) (err error) {
-	if r.scan == nil { // a scan leaves holding queues alone
+	if r.mode != scanning { // a scan leaves holding queues alone
 		if r.holdingQueues, err = change.ExistingHolding(ctx, &r.from.client, r.from.client.Ladder.HoldingQueues()); err != nil {
 			return err
 		}
@@ -113,11 +123,11 @@ func (r *rescheduler) lock(ctx context.Context, s *session.Session) error {
 		})
 		refusal, refused := broker.AsRefusal(err)
 		switch locked := refused && refusal.Code == amqp.ResourceLocked; {
-		case err == nil || refused && !locked && r.scan == nil:
+		case err == nil || refused && !locked && r.mode != scanning:
 			return nil
 		case !locked:
 			return broker.WrapError(ctx, "declare queue "+name, session.Explain(err))
-		case r.scan != nil:
+		case r.mode == scanning:
 			return fmt.Errorf("%w: try again when the other scan, stop, realignment or move has ended", ErrOtherReader)
 		case attempt == 0:
 			r.from.client.Logger.WarnContext(ctx, "ladder: waiting until another operator has read the levels", "lock", name)
@@ -151,7 +161,7 @@ func (r *rescheduler) republishLevels(ctx context.Context, s *session.Session) e
 	levels := broker.LevelsOf(r.from.client.Ladder)
 	transit := reader.Transit{Session: s, Levels: levels}
 	for k, name := range slices.Backward(levels) {
-		if r.pass != "" { // a move makes several passes instead
+		if r.mode != moving { // a move makes several passes instead
 			if err := transit.Await(ctx, k); err != nil {
 				return err
 			}
@@ -160,11 +170,11 @@ func (r *rescheduler) republishLevels(ctx context.Context, s *session.Session) e
 			return err
 		}
 	}
-	if gone := transit.Initial - r.result.Done - r.result.Kept; gone > 0 && r.scan != nil {
+	if gone := transit.Initial - r.result.Done - r.result.Kept; gone > 0 && r.mode == scanning {
 		r.result.Unseen = append(r.result.Unseen, fmt.Sprintf("not seen: at least %d of the %d messages that waited at the start", gone, transit.Initial))
 	}
 	const missed = "the levels kept growing, so messages that were changing levels may have been missed: try again"
-	if transit.Unfinished && r.scan != nil {
+	if transit.Unfinished && r.mode == scanning {
 		r.result.addFirstError(errors.New(missed))
 	} else if transit.Unfinished {
 		r.result.Unseen = append(r.result.Unseen, missed)
@@ -225,7 +235,7 @@ func (r *rescheduler) republishQueue(ctx context.Context, queue *reader.Level, l
 
 // requireOnlyReader ends a scan beside another reader. Realigning and moving go on.
 func (r *rescheduler) requireOnlyReader(queue *reader.Level) error {
-	if r.scan != nil && r.result.Shared {
+	if r.mode == scanning && r.result.Shared {
 		return fmt.Errorf("%w: it has messages of %s", ErrOtherReader, queue.Queue)
 	}
 	return nil
@@ -240,7 +250,7 @@ func (r *rescheduler) republishBatch(ctx context.Context, queue *reader.Cursor, 
 			continue
 		}
 		m, err := r.prepare(level, raw)
-		if err == nil && r.pass != "" {
+		if err == nil && r.mode != moving {
 			err = r.addToPass(m, &raw, queue.Mark)
 		}
 		switch {
@@ -257,7 +267,7 @@ func (r *rescheduler) republishBatch(ctx context.Context, queue *reader.Cursor, 
 		switch m := &outgoing[i]; {
 		case err == nil:
 			queue.Remove(m.Delivery)
-			if r.pass != "" && m.SentTo == queue.Queue {
+			if r.mode != moving && m.SentTo == queue.Queue {
 				queue.Copies++
 			}
 			messages[i].LostUserID = m.LostUserID
@@ -278,7 +288,7 @@ func (r *rescheduler) republishBatch(ctx context.Context, queue *reader.Cursor, 
 // addToPass prepares a message that stays in its ladder. An error says why it must be put back.
 func (r *rescheduler) addToPass(m *waitingMessage, raw *amqp.Delivery, mark string) error {
 	earlier, _ := raw.Headers[wire.HeaderPass].(string)
-	if m.isCopy = strings.HasPrefix(earlier, r.pass); r.scan != nil && !m.isCopy {
+	if m.isCopy = strings.HasPrefix(earlier, r.pass); r.mode == scanning && !m.isCopy {
 		r.scan.judge(m)
 	}
 	switch {
@@ -295,7 +305,7 @@ func (r *rescheduler) addToPass(m *waitingMessage, raw *amqp.Delivery, mark stri
 func (r *rescheduler) count(m *waitingMessage) {
 	switch {
 	case m.isCopy:
-	case r.scan != nil:
+	case r.mode == scanning:
 		r.scan.record(m, &r.result)
 	default:
 		r.result.addDone(&m.Republished)

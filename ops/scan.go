@@ -87,7 +87,7 @@ func (o *Operator) scanLevels(ctx context.Context, scan *levelScan) (result Resu
 	}
 	o, end := o.beginAction(ctx, scan.action, "")
 	defer func() { end(result.Done, err) }()
-	r, err := o.newPass(ctx, scan.Progress)
+	r, err := o.newPass(ctx, scanning, scan.Progress)
 	if err != nil {
 		return result, err
 	}
