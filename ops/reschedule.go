@@ -202,9 +202,16 @@ func (r *rescheduler) republishQueue(ctx context.Context, queue *reader.Level, l
 		Level: queue, Mark: r.pass + "." + strconv.Itoa(level), Limit: r.from.maxMessages,
 		CanOvertake: r.from.client.Ladder.Config().QueueType == ladder.Quorum && version.AtLeast(queue.Session.Version(), 4, 3, 0),
 	}
+	reading := ctx
+	if r.mode != moving && level != noLevel {
+		// After the level's TTL, all old messages have expired. Reading on would find only newer
+		// ones, and the copies that the cursor keeps unacknowledged would become late.
+		reading, cancel = context.WithTimeout(ctx, r.from.client.Ladder.Config().Unit<<level)
+		defer cancel()
+	}
 	for found := true; found && err == nil; {
 		n := cursor.Next(finishing)
-		if n == 0 || r.limiter.AwaitRate(ctx) != nil {
+		if n == 0 || r.limiter.AwaitRate(reading) != nil {
 			break
 		}
 		found, err = queue.Read(finishing, r.limiter.Burst(n), func(batch []amqp.Delivery) error {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -249,6 +250,53 @@ func TestSlowScanKeepsNoMessageWhileItWaits(t *testing.T) {
 	}}, func(ops.Delayed) {})
 	require.ErrorIs(t, err, context.Canceled)
 	assert.Equal(t, 1, result.Done)
+}
+
+// keepDelaying publishes a message at each interval, until the test ends. It waits for no confirms,
+// so that its rate is steady.
+func (s *site) keepDelaying(delay, interval time.Duration) {
+	route, err := s.ladder.Route(delay, boundDestination)
+	require.NoError(s, err)
+	ch, ctx := fixture.OpenChannel(s, s.url), fixture.Unhurried(s)
+	var sending sync.WaitGroup
+	s.Cleanup(sending.Wait)
+	sending.Go(func() {
+		for tick := time.Tick(interval); ctx.Err() == nil && s.Context().Err() == nil; <-tick {
+			due := amqp.Table{ladder.HeaderNotBefore: time.Now().Add(delay).UnixMilli()}
+			assert.NoError(s, ch.Publish(route.Exchange, route.Key, false, false, amqp.Publishing{MessageId: "steady", Headers: due}))
+		}
+	})
+}
+
+// From RabbitMQ 4.3 on, a scan keeps its own copies unacknowledged until it leaves their level.
+func TestFaultSlowScanMakesNoMessageLate(t *testing.T) {
+	t.Parallel()
+	for name, rate := range map[string]float64{"slower than the publisher": 10, "one pause outlasts the level": 0.02} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const ttl, tolerance = 2 * time.Second, 15 * time.Second
+			s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 1, Unit: ttl})
+			got := s.collect()
+			s.keepDelaying(ttl, 10*time.Millisecond)
+			got.WaitFor(t, 1)
+			var began time.Time
+			s.until("a scan has found a message", func() bool {
+				began = time.Now()
+				result, err := s.operator.Rate(rate).ScanDelayed(fixture.Unhurried(t), ops.ScanConfig{}, func(ops.Delayed) {})
+				require.NoError(t, err)
+				return result.Done > 0
+			})
+			ended := time.Now()
+			s.until("a younger message has arrived", func() bool {
+				return slices.ContainsFunc(got.List(), func(a fixture.Arrival) bool { return a.NotBefore.After(ended.Add(ttl)) })
+			})
+			fixture.RequireOnTime(t, got.List())
+			for _, a := range got.List() {
+				require.Less(t, a.At.Sub(a.NotBefore), tolerance, "lateness")
+			}
+			assert.Less(t, ended.Sub(began), 2*tolerance, "the scan's duration")
+		})
+	}
 }
 
 func TestStopEndsAtAFullQueue(t *testing.T) {
