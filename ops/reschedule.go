@@ -159,7 +159,7 @@ const noLevel = -1
 // republishLevels goes from the highest level to the lowest, because messages only move down.
 func (r *rescheduler) republishLevels(ctx context.Context, s *session.Session) error {
 	levels := broker.LevelsOf(r.from.client.Ladder)
-	transit := reader.Transit{Session: s, Levels: levels}
+	transit := reader.Transit{Client: &r.from.client, Session: s, Levels: levels}
 	for k, name := range slices.Backward(levels) {
 		if r.mode != moving { // a move makes several passes instead
 			if err := transit.Await(ctx, k); err != nil {

@@ -3,6 +3,7 @@ package reader
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/await"
@@ -12,16 +13,25 @@ import (
 
 // A Transit waits for messages that have expired in one level and not yet reached the next. Nobody
 // can read them meanwhile, and a burst can take many seconds. AMQP does not count them, and the
-// statistics are too old, so a Transit watches whether the lower levels grow.
+// statistics are too old, so a Transit watches whether the lower levels grow. If they keep growing
+// although no level has dead letters, publishers are the cause, and only faster growth counts.
 type Transit struct {
+	Client     *broker.Client
 	Session    *session.Session
 	Levels     []string // the lowest first
 	Initial    int      // the messages in all levels at the first call of Await
-	Unfinished bool     // the levels were still growing after maxTransitWait
+	Unfinished bool     // a burst may still have been on its way after maxTransitWait
 
-	lengths  []int
-	occupied []bool // the level had messages at some time
-	waited   time.Duration
+	watched []watchedLevel
+}
+
+type watchedLevel struct {
+	length      int
+	countedAt   time.Time
+	uncounted   bool      // the level did not answer the last time, which a burst can cause
+	occupied    bool      // the level may have had messages at some time
+	rates       []float64 // each measured growth, in messages a second
+	publishRate float64   // the part of the growth that publishers explain
 }
 
 const (
@@ -29,7 +39,7 @@ const (
 	// minBurst is the least growth in an interval that counts as a burst. A dead-letter worker
 	// passes on this many messages at once.
 	minBurst = 32
-	// maxTransitWait is for all levels together, because busy publishers also make the levels grow.
+	// maxTransitWait is long enough for a burst to show in the management API.
 	maxTransitWait = 10 * time.Second
 )
 
@@ -37,35 +47,46 @@ const (
 // beginning with the highest.
 func (t *Transit) Await(ctx context.Context, k int) error {
 	switch {
-	case t.lengths == nil:
-		t.lengths, t.occupied = make([]int, k+1), make([]bool, k+1)
+	case t.watched == nil:
+		t.watched = make([]watchedLevel, k+1)
 		t.Initial = t.measureGrowth(ctx, k)
-	case t.occupied[k+1]:
+	case t.watched[k+1].occupied:
 		t.measureGrowth(ctx, k)
 	default:
 		return nil
 	}
-	for {
-		began := time.Now()
-		if err := await.Sleep(ctx, transitInterval); err != nil || t.measureGrowth(ctx, k) < minBurst {
+	for began := time.Now(); time.Since(began) < maxTransitWait; {
+		if err := await.Sleep(ctx, transitInterval); err != nil || t.measureGrowth(ctx, k) < minBurst || t.Unfinished {
 			return err
 		}
-		t.waited += time.Since(began)
-		if t.waited >= maxTransitWait {
-			t.Unfinished = true
-			return nil
+	}
+	totals, _ := t.Client.Management.Totals(ctx, t.Client.VHost) // a missing count is handled below
+	for i := range t.watched {
+		level, q := &t.watched[i], totals[t.Levels[i]]
+		mayHaveDeadLetters := q.Messages == nil || q.Ready == nil || q.Unacknowledged == nil || *q.Messages-*q.Ready-*q.Unacknowledged >= minBurst
+		t.Unfinished = t.Unfinished || level.uncounted || (mayHaveDeadLetters && i > 0) // level 0 feeds no level
+		// The lower quartile leaves out bursts that have ended.
+		if len(level.rates) > 0 {
+			slices.Sort(level.rates)
+			level.publishRate, level.rates = level.rates[len(level.rates)/4], nil
 		}
 	}
+	return nil
 }
 
+// measureGrowth returns how many more messages the levels have gained than publishers explain.
 func (t *Transit) measureGrowth(ctx context.Context, highest int) (growth int) {
 	for k := 0; k <= highest && ctx.Err() == nil; k++ {
+		level := &t.watched[k]
 		state, err := broker.Count(ctx, t.Session, t.Levels[k]) // reading reports other errors
-		if errors.Is(err, broker.ErrUncounted) {                // a burst can keep a level from answering
-			state.Messages = t.lengths[k] + minBurst
+		if level.uncounted = errors.Is(err, broker.ErrUncounted); level.uncounted {
+			growth, level.occupied = growth+minBurst, true
+			continue
 		}
-		growth += max(state.Messages-t.lengths[k], 0)
-		t.lengths[k], t.occupied[k] = state.Messages, t.occupied[k] || state.Messages > 0
+		gain, seconds := max(state.Messages-level.length, 0), time.Since(level.countedAt).Seconds()
+		growth += max(gain-int(level.publishRate*seconds), 0)
+		level.rates = append(level.rates, float64(gain)/seconds)
+		level.length, level.countedAt, level.occupied = state.Messages, time.Now(), level.occupied || state.Messages > 0
 	}
 	return growth
 }

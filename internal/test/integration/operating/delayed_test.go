@@ -105,6 +105,12 @@ func TestScanOfTheLevelsSeesEachMessageOnce(t *testing.T) {
 // A burst is in no level while the dead-letter worker passes it on. The burst expires behind a
 // message that blocks its level until the scan reads the level above.
 func TestFaultScanWaitsForABurstBetweenLevels(t *testing.T) {
+	t.Run("alone", func(t *testing.T) { stopBurst(t, func(*site) {}) })
+	t.Run("beside a publisher", func(t *testing.T) { stopBurst(t, (*site).keepGrowing) })
+}
+
+func stopBurst(t *testing.T, beforeStop func(*site)) {
+	t.Helper()
 	const n, key = 10_000, "1.1.1." + boundDestination
 	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 3, Unit: time.Hour})
 	due := amqp.Table{ladder.HeaderNotBefore: time.Now().Add(50 * time.Minute).UnixMilli()}
@@ -115,10 +121,60 @@ func TestFaultScanWaitsForABurstBetweenLevels(t *testing.T) {
 		_, _, err := fixture.ChannelOn(t, s.conn).Get(s.ladder.Level(1), true)
 		require.NoError(t, err)
 	})
-	result, err := s.operator.StopDelayed(fixture.Unhurried(t), ops.ScanConfig{Progress: func(ops.Result) { release() }}, everything)
+	beforeStop(s)
+	result, err := s.operator.StopDelayed(fixture.Unhurried(t), ops.ScanConfig{Progress: func(ops.Result) { release() }}, isNotSteady)
 	require.NoError(t, err)
 	if result.Done != n+1 { // a starved broker can take longer than the scan waits
 		assert.ErrorContains(t, errors.Join(result.Errors...), "changing levels", "stopped %d", result.Done)
+	}
+}
+
+// keepGrowing makes the level of one hour grow fast enough to look like a burst's target.
+func (s *site) keepGrowing() { s.keepDelaying(time.Hour, 2*time.Millisecond) }
+
+func isNotSteady(m ops.Delayed) bool { return m.MessageID != "steady" }
+
+func TestFaultPassBesideAPublisher(t *testing.T) {
+	for name, queueType := range map[string]ladder.QueueType{"quorum": ladder.Quorum, "classic": ladder.Classic} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 3, Unit: time.Hour, QueueType: queueType})
+			s.fill(50, 2*time.Hour, 6*time.Hour)
+			s.keepGrowing()
+			s.does(50)(s.operator.StopDelayed(fixture.Unhurried(t), ops.ScanConfig{}, isNotSteady))
+			result, err := s.operator.Realign(fixture.Unhurried(t), nil)
+			require.NoError(t, err)
+			assert.Empty(t, result.Unseen)
+		})
+	}
+}
+
+func TestFaultStopReportsAPossibleBurst(t *testing.T) {
+	config := ladder.Config{Levels: 2, Unit: time.Hour}
+	level := fixture.MustLadder(t, config).Level(1)
+	for name, totals := range map[string]any{
+		"dead letters": []any{map[string]any{"name": level, "messages": 900, "messages_ready": 0, "messages_unacknowledged": 0}},
+		"no counts":    []any{map[string]any{"name": level}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			broker := brokertest.For(t).Broker
+			address, on := doctored(t, broker, rewrite{"/api/queues/", func(answer any) any {
+				if _, isList := answer.([]any); isList {
+					return totals
+				}
+				return answer
+			}})
+			s := newSite(t, broker, config, func(c *ops.Config) { c.ManagementURL = address })
+			on.Store(true)
+			s.keepGrowing()
+			var result ops.Result
+			s.until("a stop has failed", func() bool { // a stop succeeds if the publisher stalls
+				var err error
+				result, err = s.operator.StopDelayed(fixture.Unhurried(t), ops.ScanConfig{}, isNotSteady)
+				require.NoError(t, err)
+				return len(result.Errors) > 0
+			})
+			assert.ErrorContains(t, result.Errors[0], "changing levels")
+		})
 	}
 }
 
