@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"iter"
@@ -72,7 +73,23 @@ func (c *scanFlags) scan(
 		return err
 	}
 	o = o.With(flags.intent(selection.describeForJournal(rate.appendRate()...), c.Note)).Rate(optional.OrZero(c.Rate))
-	return withMissingLadderHint(l, run(o, ops.ScanConfig{DropUserIDs: c.DropUserIDs}))
+	if err = run(o, ops.ScanConfig{DropUserIDs: c.DropUserIDs}); len(c.Queue) > 0 && (err == nil || errors.Is(err, errFindings)) {
+		printNotice(stdio.err, describeUnreachedBacklog(ctx, o, c.Queue[0]))
+	}
+	return withMissingLadderHint(l, err)
+}
+
+// describeUnreachedBacklog also describes an empty queue, because the count is not current.
+func describeUnreachedBacklog(ctx context.Context, o *ops.Operator, queue string) string {
+	backlog := "is unknown"
+	if report, err := o.Glance(ctx); err == nil {
+		for _, q := range report.Queues {
+			if q.Queue == queue && q.Ready != nil {
+				backlog = "was " + pluralize(int(*q.Ready+optional.OrZero(q.Unacknowledged)), "message") + " a few seconds ago"
+			}
+		}
+	}
+	return fmt.Sprintf("this command can't reach due retries in queue %q, whose backlog %s.", queue, backlog)
 }
 
 // showScanProgress makes a scan show its progress, until end is called.

@@ -53,6 +53,26 @@ func TestStopWrongReminders(t *testing.T) {
 		strings.Join(actionsOf(t, do("actions -o json")), "\n"))
 }
 
+func TestDelayedCommandsNameTheBacklogOfAQueue(t *testing.T) {
+	t.Parallel()
+	flags, address := at(t)
+	do := succeeding(t, append(flags, "--levels=2"))
+	do("declare --consumer mailer")
+	do("bind mailer reminder")
+	for range 3 {
+		do("publish reminder 0s --body due")
+	}
+	fixture.WaitForCount(t, address, "mailer", 3)
+	_, _, err := channel(t, address).Get("mailer", false) // a handler has this one
+	require.NoError(t, err)
+	notices := func(line string) string { return strings.Join(strings.Fields(do(line).err), " ") }
+	require.Contains(t, notices("delayed stop --yes --queue deleted"), "backlog is unknown")
+	for _, line := range []string{"delayed stop --yes --queue mailer", "delayed scan --yes --queue mailer"} {
+		eventually(t, func() bool { return strings.Contains(notices(line), "backlog was 3 messages") })
+	}
+	assert.NotContains(t, notices("delayed stop --yes --all"), "backlog")
+}
+
 func TestDelayedCommandsRefuseBadInput(t *testing.T) {
 	t.Parallel()
 	for line, says := range map[string]string{
