@@ -81,7 +81,12 @@ func (s *changingService) do(arguments ...string) ran {
 // recipe returns the blocks of commands under a heading of the guide.
 func (s *changingService) recipe(heading string) []string {
 	s.Helper()
-	guide, err := os.ReadFile("../../docs/changes.md")
+	return s.recipeIn("changes.md", heading)
+}
+
+func (s *changingService) recipeIn(file, heading string) []string {
+	s.Helper()
+	guide, err := os.ReadFile("../../docs/" + file)
 	require.NoError(s, err)
 	_, section, found := strings.Cut(string(guide), "# "+heading+"\n")
 	require.True(s, found, heading)
@@ -93,11 +98,12 @@ func (s *changingService) recipe(heading string) []string {
 func (s *changingService) follow(block string, flags ...string) (out string) {
 	s.Helper()
 	for line := range strings.Lines(block) {
+		line, _, _ = strings.Cut(line, "# ")
 		words := regexp.MustCompile(`'[^']*'|\S+`).FindAllString(line, -1)[1:]
 		for i := range words {
 			words[i] = strings.Trim(words[i], "'")
 		}
-		if regexp.MustCompile(` (end|cancel|stop|move)\s`).MatchString(line) {
+		if regexp.MustCompile(` (end|cancel|scan|stop|drop|move)\s`).MatchString(line) {
 			words = append(words, "--yes")
 		}
 		out = s.do(append(words, flags...)...).out

@@ -179,7 +179,8 @@ func (delayedStopCommand) Help() string {
 ` + scanHelp + `
 
 Examples:
-  ladder delayed stop --destination order.reminder --sent-since 2h --note "ticket 7"
+  ladder delayed stop --destination order.reminder \
+    --sent-since "2026-12-24 09:00" --sent-until "2026-12-24 11:00"
   ladder delayed stop --queue mailer`
 }
 

@@ -2,6 +2,8 @@ package main
 
 import (
 	"bytes"
+	"context"
+	"fmt"
 	"io"
 	"iter"
 	"slices"
@@ -51,6 +53,34 @@ func TestStopWrongReminders(t *testing.T) {
 	fixture.WaitForCount(t, address, "mailer", 1)
 	assert.Regexp(t, `(?s)anna\|scan\|\|4\|.*anna\|stop\|\|3\|all messages for destination "reminder" sent since .*, at most 100 a second\|ticket`,
 		strings.Join(actionsOf(t, do("actions -o json")), "\n"))
+}
+
+func TestFaultRecipeForWrongRemindersSparesCorrectOnes(t *testing.T) {
+	t.Parallel()
+	s, fixed := newChangingService(t, 14), time.Now().Add(-time.Minute)
+	remind := func(id string, sent time.Time) error {
+		return s.publisher.PublishDelayed(context.Background(), "order.reminder", 20*time.Minute, amqp.Publishing{MessageId: id, Timestamp: sent})
+	}
+	require.NoError(t, remind("older", fixed.Add(-3*time.Hour)))
+	for _, id := range []string{"wrong-1", "order-17", "wrong-2"} {
+		require.NoError(t, remind(id, fixed.Add(-time.Hour)))
+	}
+	correct := []string{"older", "order-17"}
+	stopPublisher := s.start(func(ctx context.Context) (err error) {
+		for tick := time.Tick(50 * time.Millisecond); err == nil && ctx.Err() == nil; <-tick {
+			id := fmt.Sprint("new-", len(correct))
+			correct, err = append(correct, id), remind(id, time.Now())
+		}
+		return err
+	})
+
+	recipe := s.recipeIn("operations.md", "Stop waiting messages")
+	window := strings.NewReplacer("2026-12-24 09:00", fixed.Add(-2*time.Hour).Format(time.RFC3339), "2026-12-24 11:00", fixed.Format(time.RFC3339))
+	assert.Contains(t, s.follow(window.Replace(recipe[0])), "stopped 3,")
+	assert.Contains(t, s.follow(window.Replace(recipe[0])), "stopped 0,")
+	assert.Contains(t, s.follow(recipe[1]), "dropped 2,")
+	stopPublisher()
+	assert.ElementsMatch(t, correct, csvColumn(t, s.do("delayed", "scan", "--yes", "-o", "csv"), "message_id"), brokertest.LostOrEarly)
 }
 
 func TestDelayedCommandsNameTheBacklogOfAQueue(t *testing.T) {
