@@ -37,7 +37,7 @@ UNIT := $(filter-out $(SLOW),$(TESTED))
 
 # The fault tests that take too long for the gate of CI, without the prefix TestFault. docs/guarantees.md names none of them.
 LONG := InspectTheReplicasOfAJournal InspectACluster InspectAStandstill ManagementAPIOfATwin ClusterSharesLeaders
-LONG += SlowScanMakesNoMessageLate PassBesideAPublisher StopReportsAPossibleBurst RecipeForWrongRemindersSparesCorrectOnes
+LONG += SlowScanMakesNoMessageLate PassBesideAPublisher StopReportsAPossibleBurst RecipeForWrongRemindersSparesCorrectOnes StopNamesTheBacklog
 LONG += TokensAreRenewed MigrateAJournal Install RemoveWhileMessagesMove MigrateWaitsForHoldingQueues PauseEndsAfterARestart
 LONG += ShortLivedQueuesAndAKilledBroker MoveKilledAgainAndAgain InspectAFullQueue ParkingPolicyFreesWhatIsStuck
 LONG += InspectStuckDeadLetters AlertsKnowWhatRabbitMQExports AlertsFireAndStaySilent AlarmLeavesNoHeldMessageOnItsWay

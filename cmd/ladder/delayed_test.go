@@ -83,7 +83,7 @@ func TestFaultRecipeForWrongRemindersSparesCorrectOnes(t *testing.T) {
 	assert.ElementsMatch(t, correct, csvColumn(t, s.do("delayed", "scan", "--yes", "-o", "csv"), "message_id"), brokertest.LostOrEarly)
 }
 
-func TestDelayedCommandsNameTheBacklogOfAQueue(t *testing.T) {
+func TestFaultStopNamesTheBacklog(t *testing.T) {
 	t.Parallel()
 	flags, address := at(t)
 	do := succeeding(t, append(flags, "--levels=2"))
