@@ -29,7 +29,7 @@ var addedParts = map[string]map[string][]string{
 
 func TestDataSurvivesUpgradeAndRollback(t *testing.T) {
 	t.Parallel()
-	for _, released := range releases(t) {
+	for _, released := range sample(releases(t)) {
 		t.Run(released.name, func(t *testing.T) {
 			t.Parallel()
 			require.NoError(t, checkData(allParts...)(t, released, workingTree(t)))
@@ -40,7 +40,7 @@ func TestDataSurvivesUpgradeAndRollback(t *testing.T) {
 // The working tree creates the queues and tables here. After an upgrade they are a release's.
 func TestDataOfTheWorkingTreeOpensInReleases(t *testing.T) {
 	t.Parallel()
-	trees := append(releases(t), workingTree(t))
+	trees := append(sample(releases(t)), workingTree(t))
 	slices.Reverse(trees)
 	require.NoError(t, handOver(t, allParts, trees...))
 }
@@ -53,7 +53,7 @@ func TestDataOfLadderJSON(t *testing.T) {
 		"url": []string{s.url}, "management-url": s.managementURL, "timeout": "1m",
 		"database": s.database, "schema": s.schema, "output": "json",
 	})
-	for _, tr := range append(releases(t), workingTree(t)) {
+	for _, tr := range append(sample(releases(t)), workingTree(t)) {
 		out, err := s.run(t, tr.command(t), "declare")
 		require.NoError(t, err, tr.name)
 		var declared struct{ Ladder string }
@@ -65,8 +65,7 @@ func TestDataOfLadderJSON(t *testing.T) {
 // requireDataSince runs checkData for the release first, and for each later one.
 func requireDataSince(t *testing.T, first string, parts map[string][]string) {
 	t.Helper()
-	all := releases(t)
-	for _, released := range all[slices.IndexFunc(all, func(tr tree) bool { return tr.name == first }):] {
+	for _, released := range sample(releasesSince(t, first)) {
 		t.Run(released.name, func(t *testing.T) {
 			t.Parallel()
 			require.NoError(t, checkData(slices.Sorted(maps.Keys(parts))...)(t, released, workingTree(t)))

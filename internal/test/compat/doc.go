@@ -5,6 +5,9 @@
 // kept in ladder-compat in the user's cache directory, with the programs that the tests have built.
 // That directory can be deleted between runs.
 //
+// With -short, as in the gate of CI, a loop over releases takes only the oldest one that has the
+// feature, and the two newest.
+//
 // Users can upgrade the root module alone. The other published modules are therefore compiled with
 // the root module of the working tree, for each release from 9874131 on and for the commit of main
 // that the present work began with.

@@ -17,7 +17,7 @@ import (
 
 func TestDataInHoldingQueuesReachesReleases(t *testing.T) {
 	t.Parallel()
-	for _, released := range releases(t) {
+	for _, released := range sample(releases(t)) {
 		t.Run(released.name, func(t *testing.T) {
 			t.Parallel()
 			command, program := released.command(t), released.program(t, "beside")

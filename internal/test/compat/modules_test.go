@@ -16,10 +16,7 @@ const withFrozenInternals = "9874131"
 // Users can upgrade the root module alone, so the internal names that other modules use must stay.
 func TestModulesCompileWithNewerRoot(t *testing.T) {
 	t.Parallel()
-	all := append(releases(t), mainBefore(t)...)
-	first := slices.IndexFunc(all, func(tr tree) bool { return tr.name == withFrozenInternals })
-	require.NotEqual(t, -1, first, "%s is not a release", withFrozenInternals)
-	for _, released := range all[first:] {
+	for _, released := range append(sample(releasesSince(t, withFrozenInternals)), mainBefore(t)...) {
 		t.Run(released.name, func(t *testing.T) {
 			t.Parallel()
 			require.NoError(t, checkModules(t, released, workingTree(t)))

@@ -32,7 +32,7 @@ var programChecks = map[string]check{
 
 func TestPrograms(t *testing.T) {
 	t.Parallel()
-	for _, released := range append(releases(t), mainBefore(t)...) {
+	for _, released := range append(sample(releases(t)), mainBefore(t)...) {
 		for name, check := range programChecks {
 			t.Run(name+" of "+released.name, func(t *testing.T) {
 				t.Parallel()

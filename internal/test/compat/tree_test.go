@@ -49,6 +49,23 @@ func releases(t *testing.T) []tree {
 	return all
 }
 
+// releasesSince returns the release first and all later ones.
+func releasesSince(t *testing.T, first string) []tree {
+	t.Helper()
+	all := releases(t)
+	i := slices.IndexFunc(all, func(tr tree) bool { return tr.name == first })
+	require.NotEqual(t, -1, i, "%s is not a release", first)
+	return all[i:]
+}
+
+// sample returns the releases for a loop: all, or with -short the oldest and the two newest.
+func sample(all []tree) []tree {
+	if !testing.Short() || len(all) <= 3 {
+		return all
+	}
+	return slices.Concat(all[:1], all[len(all)-2:])
+}
+
 func lastRelease(t *testing.T) tree {
 	t.Helper()
 	all := releases(t)
