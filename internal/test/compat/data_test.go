@@ -22,9 +22,10 @@ var allParts = []string{"default", "levels", "classic", "unit", "celery", "nsb",
 
 // addedParts has the parts that the first releases lack, by the directory of their program.
 var addedParts = map[string]map[string][]string{
-	"stored/later":             storedLater,
-	"stored/later/keys":        storedWithKeys,
-	"stored/later/keys/routes": storedWithRoutes,
+	"stored/later":                     storedLater,
+	"stored/later/keys":                storedWithKeys,
+	"stored/later/keys/routes":         storedWithRoutes,
+	"stored/later/keys/routes/stopped": storedWithStopped,
 }
 
 func TestDataSurvivesUpgradeAndRollback(t *testing.T) {

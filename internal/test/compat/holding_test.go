@@ -12,6 +12,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/testserver"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
@@ -42,6 +43,26 @@ func TestDataInHoldingQueuesReachesReleases(t *testing.T) {
 			}, lines(out)))
 			s.succeed(t, command, "verify", "--levels", "4")
 		})
+	}
+}
+
+// withMaxHoldingDelay is the first release with the setting max-holding-delay.
+const withMaxHoldingDelay = "338e5657"
+
+func TestMaxHoldingDelayInLadderJSON(t *testing.T) {
+	t.Parallel()
+	testserver.Slow(t)
+	s := site{dir: t.TempDir()}
+	s.configure(t, map[string]any{"max-holding-delay": "7d"})
+	for _, tr := range append(sample(releasesSince(t, withMaxHoldingDelay)), workingTree(t)) {
+		output := func(args ...string) string {
+			out, err := execute(t.Context(), s.dir, nil, tr.command(t), args...)
+			require.NoError(t, err, tr.name)
+			return out
+		}
+		assert.Contains(t, output("definitions"), ".hold-", tr.name)
+		assert.Contains(t, output("explain", "168h"), "holding queue", tr.name)
+		assert.NotContains(t, output("explain", "168h1s"), "holding queue", tr.name)
 	}
 }
 
