@@ -1,7 +1,6 @@
 # Pinned, so that everyone and CI see the same findings.
 ACTIONLINT_VERSION    := v1.7.12
 GOLANGCI_LINT_VERSION := v2.15.0
-GOTESTSUM_VERSION     := v1.13.0
 
 GO       ?= go
 FUZZTIME ?= 1m
@@ -44,6 +43,7 @@ LONG += InspectStuckDeadLetters AlertsKnowWhatRabbitMQExports AlertsFireAndStayS
 LONG += Control ControlOfACluster PagesKeepNoBodies StopForAnHour Outage LateMessage
 LONG += WhenWillTheBacklogBeGone PageShowsABlockedLevel AlarmEndsAScan ScanWaitsForABurstBetweenLevels
 LONG += ChangeConvertsAQueue ChangeRenamesAQueue ChangeRetiresAQueue ChangeMovesToAnotherBroker DelaysOfAYear
+LONG += RerunHidesNoFault
 LONG_PATTERN := TestFault($(subst $() ,|,$(LONG)))\b
 
 # The packages with tests that make test runs on a broker.
@@ -55,9 +55,8 @@ BUILDARGS := -vet=off -ldflags='-s -w'
 # Slow tests wait for brokers most of the time, so more of them run at once than there may be cores.
 SLOWARGS = $(RACE) $(BUILDARGS) -p 4 -timeout 20m
 ifdef EVENTS
-# For CI: a slow test that fails runs once more on its own, and all that happens goes to a file in the directory EVENTS.
-SLOWTEST = env LADDER_TESTS=all $(GO) run gotest.tools/gotestsum@$(GOTESTSUM_VERSION) --jsonfile='$(EVENTS)/$@' \
-	--rerun-fails=1 --rerun-fails-abort-on-data-race --packages='$(PACKAGES)' -- $(SLOWARGS)
+# For CI: a failed test that needs a server runs once more, and all that happens goes to a file in the directory EVENTS.
+SLOWTEST = env LADDER_TESTS=all $(GO) run ./internal/test/rerun '$(EVENTS)/$@' '$(PACKAGES)' $(SLOWARGS)
 else
 SLOWTEST = env LADDER_TESTS=all $(GO) test $(PACKAGES) $(SLOWARGS)
 endif

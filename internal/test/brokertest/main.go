@@ -20,7 +20,7 @@ import (
 )
 
 // LostOrEarly begins the failure text of tests when a message is lost or early. CI fails if it
-// finds these words, even if the test passes when it is repeated: see .ci/run.
+// finds these words, and does not repeat the test: see internal/test/rerun.
 const LostOrEarly = "LOST OR EARLY: "
 
 // vhostTimeout limits the creation and the deletion of a virtual host.
@@ -157,7 +157,7 @@ func sharedFor(tb testing.TB) *Broker {
 	if !mainRuns {
 		tb.Fatal(errNoMain)
 	}
-	testserver.Slow(tb)
+	testserver.Needed(tb)
 	broker, err := Shared(tb.Context())
 	if err != nil {
 		testserver.GiveUp(tb, err)
@@ -184,7 +184,7 @@ func Controlled(tb testing.TB) *Broker {
 	if !mainRuns {
 		tb.Fatal(errNoMain)
 	}
-	testserver.Slow(tb)
+	testserver.Needed(tb)
 	broker, err := controlled.get(tb.Context())
 	if err != nil {
 		testserver.GiveUp(tb, err)
@@ -213,7 +213,7 @@ func Cluster(tb testing.TB, n int) []*Broker {
 
 func clusterWith(tb testing.TB, n int, preload testserver.Preload) []*Broker {
 	tb.Helper()
-	testserver.Slow(tb)
+	testserver.Needed(tb)
 	clusters <- struct{}{}
 	tb.Cleanup(func() { <-clusters })
 	brokers, err := startCluster(tb.Context(), n, preload)

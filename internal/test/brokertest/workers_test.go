@@ -13,7 +13,7 @@ import (
 
 func TestSharedBrokerSurvivesAWorkerWithoutAQueue(t *testing.T) {
 	t.Parallel()
-	testserver.Slow(t)
+	testserver.Needed(t)
 	b, err := startShared(t.Context())
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, b.Close()) })

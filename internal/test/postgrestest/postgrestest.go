@@ -62,7 +62,7 @@ var shared struct {
 // CI is set.
 func URL(tb testing.TB) string {
 	tb.Helper()
-	testserver.Slow(tb)
+	testserver.Needed(tb)
 	if given := os.Getenv("LADDER_POSTGRES_URL"); given != "" {
 		return given
 	}
@@ -83,7 +83,7 @@ func URL(tb testing.TB) string {
 // PostgreSQL, it skips or fails the test like [URL].
 func Private(tb testing.TB) *Server {
 	tb.Helper()
-	testserver.Slow(tb)
+	testserver.Needed(tb)
 	s, err := start(tb.Context(), true)
 	if err != nil {
 		testserver.GiveUp(tb, err)

@@ -66,7 +66,7 @@ func TestPostgresURLIsShared(t *testing.T) {
 
 func TestPostgresForBenchmarksIsDurable(t *testing.T) {
 	t.Parallel()
-	testserver.Slow(t)
+	testserver.Needed(t)
 	s, err := Start(t.Context())
 	if err != nil {
 		testserver.GiveUp(t, err)

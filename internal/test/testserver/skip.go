@@ -24,8 +24,7 @@ func Quick(tb testing.TB) {
 	quick.Store(topLevel(tb.Name()), true)
 }
 
-// Slow skips a test, unless LADDER_TESTS is "all" or the tests were chosen with -run. Each function
-// that gives a test a server calls it, so a new test does not lengthen `make test` by accident.
+// Slow skips a test, unless LADDER_TESTS is "all" or the tests were chosen with -run.
 func Slow(tb testing.TB) {
 	tb.Helper()
 	which := os.Getenv("LADDER_TESTS")
@@ -37,6 +36,21 @@ func Slow(tb testing.TB) {
 	if which == "" && !isQuick && !isBenchmark && flag.Lookup("test.run").Value.String() == "" {
 		skip(tb, errSlow)
 	}
+}
+
+// Attribute is the key with which [Needed] marks a failed test in the output of go test -json.
+const Attribute = "needs-server"
+
+// Needed is like [Slow], and also lets CI repeat the test if it fails. Each function that gives a
+// test a server calls it, so a new test does not lengthen `make test` by accident.
+func Needed(tb testing.TB) {
+	tb.Helper()
+	Slow(tb)
+	tb.Cleanup(func() {
+		if tb.Failed() {
+			tb.Attr(Attribute, "true")
+		}
+	})
 }
 
 // GiveUp ends a test that has no server. If err wraps [ErrUnavailable], it skips the test, unless

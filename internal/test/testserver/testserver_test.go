@@ -26,7 +26,7 @@ func TestServersEndWithTheirProcess(t *testing.T) {
 		liveAndDie(t)
 	}
 	t.Parallel()
-	testserver.Slow(t)
+	testserver.Needed(t)
 	victim := exec.CommandContext(testwait.Context(t), os.Args[0], "-test.run=^TestServersEndWithTheirProcess$")
 	victim.Env = append(os.Environ(), variable+"=yes")
 	stdout, err := victim.StdoutPipe()
