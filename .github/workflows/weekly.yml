@@ -49,7 +49,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stages: [vulnerabilities, fuzz, sim, bench archives]
+        stages: [vulnerabilities, fuzz, sim, soak, bench archives]
     uses: ./.github/workflows/stages.yml
     with:
       stages: ${{ matrix.stages }}

@@ -20,5 +20,5 @@
 //	-timing       adds the checks that only hold on an idle machine, such as that of RateLimit
 //	-rolling      instead drains and restarts each of three nodes under load, with one seed
 //
-// The rolling restart takes minutes, so it runs only on request: make ledger TESTFLAGS=-rolling.
+// The rolling restart takes minutes, so CI runs it only in the stage soak.
 package ledger
