@@ -12,7 +12,7 @@ import (
 type pauseCommand struct {
 	Queue string        `arg:"" help:"The queue. It must exist."`
 	For   *duration     `help:"End the pause after this time, such as 1h or 2d. Without it, the pause lasts until you resume the queue." placeholder:"DURATION"`
-	Wait  time.Duration `default:"20s" help:"How long to wait for the consumers to stop."`
+	Wait  time.Duration `default:"1m" help:"How long to wait for the consumers to stop."`
 	Note  string        `help:"Why you do this. The pause and the journal keep the first 1 KiB." placeholder:"TEXT"`
 }
 

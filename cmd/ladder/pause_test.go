@@ -3,6 +3,7 @@ package main
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -41,6 +42,22 @@ func TestPauseAndResume(t *testing.T) {
 	_, err = ch.Consume("inbox", "again", false, false, false, false, nil)
 	require.NoError(t, err)
 	assert.Contains(t, try("pause", "inbox", "--for", "5s", "--wait", "5s").out, "can miss a pause")
+}
+
+// A consumer may need 20 seconds to notice a pause, and can stay subscribed while it finishes two
+// rounds of prefetched messages. A real consumer checks at a random time, so this one plays the
+// worst case.
+func TestFaultPauseWaitsForBusyConsumers(t *testing.T) {
+	t.Parallel()
+	const noticeTime, handlerTime = 20 * time.Second, 8 * time.Second
+	flags, address := at(t)
+	do, ch := succeeding(t, append(flags, "--levels", "1")), channel(t, address)
+	do("declare --consumer inbox=a")
+	_, err := ch.Consume("inbox", "busy", false, false, false, false, nil)
+	require.NoError(t, err)
+	leaving := time.AfterFunc(noticeTime+2*handlerTime, func() { _ = ch.Cancel("busy", false) })
+	defer leaving.Stop()
+	assert.Contains(t, do("pause inbox").out, "No consumer takes new messages")
 }
 
 func TestMigrateKeepsQueuesPaused(t *testing.T) {

@@ -28,6 +28,12 @@ func grammar(t *testing.T, tr tree) facts {
 	return found
 }
 
+// correctedFacts maps released facts that gave wrong results to the facts that replace them.
+var correctedFacts = map[string]string{
+	// Consumers may need all of the 20 seconds to notice a pause, so the command failed at random.
+	`ladder pause: --wait defaults to "20s"`: `ladder pause: --wait defaults to "1m"`,
+}
+
 // checkGrammar lets a released command accept more and require less.
 func checkGrammar(t *testing.T, released, next tree) (err error) {
 	t.Helper()
@@ -39,6 +45,12 @@ func checkGrammar(t *testing.T, released, next tree) (err error) {
 		}
 	}
 	maps.DeleteFunc(was, func(fact string, _ bool) bool { return strings.HasSuffix(fact, required) })
+	for wrong, corrected := range correctedFacts {
+		if was[wrong] {
+			delete(was, wrong)
+			was[corrected] = true
+		}
+	}
 	return errors.Join(err, was.keptIn(is))
 }
 
