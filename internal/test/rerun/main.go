@@ -14,7 +14,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -52,14 +51,17 @@ func (r runner) run(ctx context.Context, packages []string) error {
 	if len(failures) > maxReruns {
 		return fmt.Errorf("%d tests have failed, which is too many to repeat", len(failures))
 	}
-	for _, test := range failures {
+	for _, test := range first.results {
+		// Repeat whole tests, because a subtest's failure can hide that of its parent or a sibling.
+		if test.outcome != failed || test.Test == "" || strings.Contains(test.Test, "/") {
+			continue
+		}
 		fmt.Fprintln(r.out, "=== Repeating", test.testID)
-		pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(test.Test), "/", "$/^") + "$"
-		second, err := r.goTest(ctx, []string{test.Package}, "-run="+pattern)
+		second, err := r.goTest(ctx, []string{test.Package}, "-run=^"+test.Test+"$")
 		if err != nil {
 			return err
 		}
-		if len(second.failedTests()) > 0 || second.of(test.testID).outcome != passed {
+		if second.of(test.testID).outcome != passed {
 			return fmt.Errorf("%s has not passed at the second attempt either", test.testID)
 		}
 	}

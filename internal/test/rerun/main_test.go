@@ -61,6 +61,8 @@ func TestFaultRerunHidesNoFault(t *testing.T) {
 		"pass":                {runs: 1, shows: "2 passed"},
 		"flaky":               {test: flaky, runs: 2, shows: "bad luck"},
 		"flaky subtest":       {test: `server(t); t.Run("a (b)/c+", flake)`, flags: "-run=^Test", runs: 2},
+		"hidden subtest":      {test: `server(t); if t.Run("a", flake) { t.Run("b", (*testing.T).Fail) }`, runs: 2, err: twice},
+		"two flaky subtests":  {test: `server(t); t.Run("a", flake); t.Run("b", flake)`, runs: 2},
 		"broken":              {test: `server(t); t.Fail()`, runs: 2, err: twice},
 		"skipped rerun":       {test: flaky + `if !first { t.Skip() }`, runs: 2, err: twice},
 		"crashed rerun":       {test: flaky + `if !first { fatal() }`, runs: 2, err: crashed},
