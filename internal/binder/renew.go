@@ -49,6 +49,7 @@ func (r Renewal) Request() {
 func (b *Binder) Renewal() Renewal { return b.renewal }
 
 // Renew requests a renewal from each of the group's Binders that keeps a queue bound to the ladder.
+// These renewals are exempt from renewalCallsPerSecond, because messages may be parked meanwhile.
 func (g *Group) Renew(ladder string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -74,7 +75,8 @@ func (g *Group) join(b *Binder) (leave func()) {
 // KeepBound binds the queue repeatedly until ctx ends, in case a binding or the whole ladder was
 // deleted. It never declares the ladder, which an operator may have removed on purpose.
 func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destinations []string, timeout time.Duration) {
-	defer b.group.join(b)()
+	leave := b.group.join(b)
+	defer leave()
 	go b.requestRenewals(ctx, on, destinations, timeout)
 	for await.Signal(ctx, b.renewal) {
 		done, err := on.AcquireStartSlot(ctx) // Group.Renew can wake hundreds of consumers

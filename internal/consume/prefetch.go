@@ -167,7 +167,7 @@ func (c *Subscriber) acquirePermit(ctx context.Context, s *subscription) (gate.P
 		// and requeued its message, although ctx has not ended yet.
 		if s.contexts.Running.Err() != nil {
 			<-ctx.Done()
-			return gate.Permit{}, nil
+			return gate.Permit{}, nil //nolint:nilerr // an orderly end
 		}
 		permit, state := c.config.Gate.Take()
 		switch {

@@ -347,7 +347,7 @@ func TestConsumerHandlerWithTheProgramsContext(t *testing.T) {
 			var calls atomic.Int64
 			ended := make(chan error, 1)
 			go func() {
-				ended <- way.run(c, lateChildren{ctx}, func(context.Context, *ladder.Delivery) error {
+				ended <- way.run(c, lateChildren{ctx}, func(context.Context, *ladder.Delivery) error { //nolint:contextcheck // it inherits from ctx
 					calls.Add(1)
 					cancel()
 					return fmt.Errorf("a query: %w", ctx.Err())
