@@ -83,10 +83,19 @@ func (t *Transit) measureGrowth(ctx context.Context, highest int) (growth int) {
 			growth, level.occupied = growth+minBurst, true
 			continue
 		}
-		gain, seconds := max(state.Messages-level.length, 0), time.Since(level.countedAt).Seconds()
-		growth += max(gain-int(level.publishRate*seconds), 0)
-		level.rates = append(level.rates, float64(gain)/seconds)
-		level.length, level.countedAt, level.occupied = state.Messages, time.Now(), level.occupied || state.Messages > 0
+		growth += level.record(state.Messages)
 	}
 	return growth
+}
+
+// record stores the level's length, and returns the part of its gain that publishers don't explain.
+func (l *watchedLevel) record(length int) (growth int) {
+	gain, elapsed := max(length-l.length, 0), time.Since(l.countedAt)
+	rate := float64(gain) / elapsed.Seconds()
+	if elapsed >= transitInterval && length >= l.length {
+		l.publishRate = min(l.publishRate, 2*rate) // a publisher that has ended must not hide a burst
+	}
+	l.rates = append(l.rates, rate)
+	l.length, l.countedAt, l.occupied = length, time.Now(), l.occupied || length > 0
+	return max(gain-int(l.publishRate*elapsed.Seconds()), 0)
 }

@@ -105,14 +105,15 @@ func TestScanOfTheLevelsSeesEachMessageOnce(t *testing.T) {
 // A burst is in no level while the dead-letter worker passes it on. The burst expires behind a
 // message that blocks its level until the scan reads the level above.
 func TestFaultScanWaitsForABurstBetweenLevels(t *testing.T) {
-	t.Run("alone", func(t *testing.T) { stopBurst(t, func(*site) {}) })
-	t.Run("beside a publisher", func(t *testing.T) { stopBurst(t, (*site).keepGrowing) })
+	t.Run("alone", func(t *testing.T) { stopBurst(t, ladder.Quorum, func(*site) {}) })
+	t.Run("beside a publisher", func(t *testing.T) { stopBurst(t, ladder.Quorum, (*site).keepGrowing) })
+	t.Run("classic", func(t *testing.T) { stopBurst(t, ladder.Classic, (*site).keepGrowing) })
 }
 
-func stopBurst(t *testing.T, beforeStop func(*site)) {
+func stopBurst(t *testing.T, queueType ladder.QueueType, beforeStop func(*site)) {
 	t.Helper()
 	const n, key = 10_000, "1.1.1." + boundDestination
-	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 3, Unit: time.Hour})
+	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 3, Unit: time.Hour, QueueType: queueType})
 	due := amqp.Table{ladder.HeaderNotBefore: time.Now().Add(50 * time.Minute).UnixMilli()}
 	s.publish(s.ladder.Level(2), key, amqp.Publishing{})
 	s.publish(s.ladder.Level(1), key, amqp.Publishing{})
