@@ -71,6 +71,8 @@ func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err 
 	if m.Exchange, m.Key, err = m.Path.Route(); err != nil {
 		return false, err
 	}
+	// Don't wait yet, so that the messages of a batch share a round trip, and channels open meanwhile.
+	c.session.BindRoute(m.Setup, m.Key)
 	pc := c.channelFor(m)
 	outcome := pc.send(ctx, m)
 	if outcome != confirmed && m.Setup.Exchange(m.Exchange).Optional && rerouteIfRefused(m, pc, outcome) {

@@ -317,15 +317,9 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 	case <-ctx.Done():
 		return nil
 	}
-	if !pc.awaitWritable(ctx, a.message) {
+	exchange, key, ok := a.claimRoute(ctx)
+	if !ok {
 		return nil
-	}
-	if !a.claimed.CompareAndSwap(false, true) {
-		return nil
-	}
-	exchange, key, err := a.message.Path.Route()
-	if err != nil || exchange != a.message.Exchange {
-		return nil // the route has changed, so Send must route the message again
 	}
 	a.key, a.writtenAt = key, time.Now()
 	pc.unconfirmed.Add(1)
@@ -343,6 +337,27 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 		pc.session.Drop(err)
 	}
 	return confirm
+}
+
+// claimRoute waits until the message can be written, and all bindings on its route exist. It then
+// sets a.claimed, and returns the route for this moment. Don't write the message if ok is false.
+func (a *attempt) claimRoute(ctx context.Context) (exchange, key string, ok bool) {
+	pc, m := a.channel, a.message
+	for pc.awaitWritable(ctx, m) && a.claimed.CompareAndSwap(false, true) {
+		exchange, key, err := m.Path.Route()
+		if err != nil || exchange != m.Exchange {
+			break // the route has changed, so Send must route the message again
+		}
+		binding := pc.session.BindRoute(m.Setup, key)
+		if binding == nil {
+			return exchange, key, true
+		}
+		a.claimed.Store(false) // a caller that gives up meanwhile knows that nothing was sent
+		if !awaitClosed(binding, ctx.Done()) {
+			break
+		}
+	}
+	return "", "", false
 }
 
 // awaitResponse waits for the broker's answer, and drops the session if that takes too long. m is

@@ -43,7 +43,7 @@ type Config struct {
 	WriteTimeout time.Duration
 	// SetupTimeout limits how long opening a channel or running a [Setup] may take.
 	SetupTimeout time.Duration
-	// AfterSetUp is called whenever a Setup has succeeded. It must not block.
+	// AfterSetUp is called whenever a Setup has succeeded, with all its bindings. It must not block.
 	AfterSetUp func(Setup)
 	// Quota, if not nil, limits the channels of publishers. Several sessions can share a Quota.
 	Quota *Quota

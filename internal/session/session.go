@@ -37,7 +37,9 @@ type Session struct {
 	reconnector *Reconnector // nil if no Reconnector owns the session
 
 	setupMu sync.Mutex
-	setups  map[Setup]*setupRun // the latest run of each setup
+	setups  map[Setup]*setupRun   // the latest run of each setup
+	lazy    map[Setup]*lazyBinder // the setups with bindings that have yet to be renewed
+	anyLazy atomic.Bool           // lazy is not empty; can be read without setupMu
 
 	renewing     sync.WaitGroup // the goroutine of renewTokens
 	stopRenewing context.CancelFunc
@@ -60,6 +62,7 @@ func newSession(ctx context.Context, conn *amqp.Connection, socket *transport, c
 	s := &Session{
 		Generation: generation, conn: conn, socket: socket, config: config, logger: logger,
 		slots: newChannelSlots(int(conn.Config.ChannelMax)), setups: make(map[Setup]*setupRun), done: make(chan struct{}),
+		lazy: make(map[Setup]*lazyBinder),
 	}
 	s.User, _ = credentials(conn.Config.SASL)
 	ctx, s.stopRenewing = context.WithCancel(context.WithoutCancel(ctx))

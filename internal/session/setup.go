@@ -32,6 +32,7 @@ func WithHelp(setup Setup, attributes ...any) []any {
 // A setupRun is one run of a Setup, which several callers can wait for.
 type setupRun struct {
 	startedAt time.Time
+	mayBeLazy bool
 	done      chan struct{}
 	// The fields below are set before done is closed.
 
@@ -89,7 +90,7 @@ func (s *Session) ensureSetupRun(setup Setup, missingAt time.Time, missingErr er
 	defer s.setupMu.Unlock()
 	r := s.setups[setup]
 	if r == nil || isClosed(r.done) && s.needsRerun(setup, r, missingAt) {
-		r = &setupRun{startedAt: time.Now(), done: make(chan struct{})}
+		r = &setupRun{startedAt: time.Now(), mayBeLazy: r == nil && missingErr == nil && setup.Needs() == nil, done: make(chan struct{})}
 		s.setups[setup] = r
 		go s.runSetup(setup, r, missingAt, missingErr)
 	}
@@ -118,14 +119,27 @@ func (s *Session) runSetup(setup Setup, r *setupRun, missingAt time.Time, missin
 	r.prerequisiteDoneAt = time.Now()
 	ctx, cancel := context.WithTimeout(context.Background(), s.config.SetupTimeout)
 	defer cancel()
-	switch r.err = setup.SetUp(ctx, s); {
+	var leftOut *Bindings
+	if lazy, ok := setup.(LazySetup); ok && r.mayBeLazy {
+		leftOut, r.err = lazy.SetUpLazily(ctx, s)
+	} else {
+		r.err = setup.SetUp(ctx, s)
+	}
+	switch {
+	case leftOut != nil:
+		s.bindLazily(setup, r, leftOut)
+		return
 	case errors.Is(r.err, amqp.ErrClosed): // the Reconnector logs why the session has ended
 	case r.err != nil:
 		s.logger.Error("ladder: declaring failed", WithHelp(setup, "connection", s.config.Name, "error", r.err)...)
 	case missingErr != nil && setup.Needs() == nil:
 		s.logger.Warn("ladder: missing objects were declared again", WithHelp(setup, "connection", s.config.Name, "missing", missingErr)...)
 	}
-	if r.err == nil && s.config.AfterSetUp != nil {
+	if r.err != nil {
+		return
+	}
+	s.setAllBound(setup)
+	if s.config.AfterSetUp != nil {
 		s.config.AfterSetUp(setup)
 	}
 }
@@ -138,19 +152,18 @@ func (s *Session) runSetup(setup Setup, r *setupRun, missingAt time.Time, missin
 // together, all can time out before one has finished, and would then start over forever.
 func (s *Session) PipelineSetup(ctx context.Context, requests ...Request) error {
 	const requestsPerPart = 16
-	r := s.reconnector
-	if r == nil || !r.setupUnanswered.Load() {
-		err := s.Pipeline(ctx, requests...)
-		if r != nil && err != nil && !ChannelRefused(err) {
-			r.setupUnanswered.Store(true)
-		}
-		return err
+	r, size := s.reconnector, max(len(requests), 1)
+	if r != nil && r.setupUnanswered.Load() {
+		ctx, size = context.WithoutCancel(ctx), requestsPerPart
 	}
-	for part := range slices.Chunk(requests, requestsPerPart) {
-		limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.config.SetupTimeout)
-		err := s.Pipeline(limited, part...)
-		cancel()
+	for part := range slices.Chunk(requests, size) {
+		answered := s.LeaveAfter(s.config.SetupTimeout)
+		err := s.Pipeline(ctx, part...)
+		answered()
 		if err != nil {
+			if r != nil && !ChannelRefused(err) {
+				r.setupUnanswered.Store(true)
+			}
 			return err
 		}
 	}

@@ -42,6 +42,7 @@ type broker struct {
 	load         load
 
 	down, nacking, failedQueueFull period
+	refusingBindings               period
 	storeBusy                      period
 	cutBeforeStore, cutAfterStore  int // the number of coming publishes that lose their connection
 }

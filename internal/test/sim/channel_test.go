@@ -177,6 +177,10 @@ func (ch *channel) bind(d *decoder, reply method) {
 	if added.toQueue {
 		requireDestination = ch.requireQueue
 	}
+	if ch.broker.refusingBindings.active() {
+		ch.refusef(amqp.AccessRefused, "ACCESS_REFUSED - read access to exchange '%s' in vhost '/' refused", source)
+		return
+	}
 	if !ch.requireExchange(source) || !requireDestination(destination) {
 		return
 	}

@@ -40,14 +40,16 @@ const (
 	classBasic      method = 60 << 16
 	classConfirm    method = 85 << 16
 
-	connectionStart   = classConnection | 10
-	connectionStartOK = classConnection | 11
-	connectionTune    = classConnection | 30
-	connectionTuneOK  = classConnection | 31
-	connectionOpen    = classConnection | 40
-	connectionOpenOK  = classConnection | 41
-	connectionClose   = classConnection | 50
-	connectionCloseOK = classConnection | 51
+	connectionStart     = classConnection | 10
+	connectionStartOK   = classConnection | 11
+	connectionTune      = classConnection | 30
+	connectionTuneOK    = classConnection | 31
+	connectionOpen      = classConnection | 40
+	connectionOpenOK    = classConnection | 41
+	connectionClose     = classConnection | 50
+	connectionCloseOK   = classConnection | 51
+	connectionBlocked   = classConnection | 60
+	connectionUnblocked = classConnection | 61
 
 	channelOpen    = classChannel | 10
 	channelOpenOK  = classChannel | 11

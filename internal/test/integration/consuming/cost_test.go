@@ -23,6 +23,13 @@ import (
 // These tests count what programs ask of the broker. Each answer is at most one round trip, and each
 // refusal is one error in the broker's log.
 
+// newLadderRefusals is the cost of learning that a ladder does not exist yet.
+const newLadderRefusals = 1
+
+// backgroundAnswers returns the most answers that renewing the ladder's bindings can have caused
+// since a start. Its steps are at least half a second apart, and each may open a channel.
+func backgroundAnswers(since time.Time) int { return 2 * int(time.Since(since)/(time.Second/2)) }
+
 func doNothing(context.Context, *ladder.Delivery) error { return nil }
 
 func numbered(prefix string, n int) (names []string) {
@@ -74,10 +81,11 @@ func TestPublisherStartsInADozenRoundTrips(t *testing.T) {
 	t.Run("first and second start", func(t *testing.T) {
 		t.Parallel()
 		l, url := fixture.MustLadder(t, ladder.Config{QueueType: ladder.Classic, Levels: 20, Unit: unit}), brokertest.VHost(t)
-		for range 2 {
+		for _, refusals := range []int{newLadderRefusals, 0} {
+			began := time.Now()
 			cost := start(t, l, url)
-			assert.LessOrEqual(t, cost.Answers, 7)
-			assert.Zero(t, cost.Refusals)
+			assert.LessOrEqual(t, cost.Answers, 9+backgroundAnswers(began))
+			assert.Equal(t, refusals, cost.Refusals)
 		}
 	})
 	t.Run("ladder of an early version", func(t *testing.T) {
@@ -128,10 +136,16 @@ func TestConsumerStartsInTwoDozenRoundTrips(t *testing.T) {
 				c.prepare(t, l, url)
 			}
 			for _, start := range []string{"first", "second"} {
+				began, answers, refusals := time.Now(), 25, c.refusals
 				cost := startCost(t, l, url, c.config)
+				if start == "second" {
+					answers += backgroundAnswers(began)
+				} else if !c.config.Passive {
+					refusals += newLadderRefusals
+				}
 				t.Logf("%s start: %+v", start, cost)
-				assert.LessOrEqual(t, cost.Answers, 25, start)
-				assert.Equal(t, c.refusals, cost.Refusals, start)
+				assert.LessOrEqual(t, cost.Answers, answers, start)
+				assert.Equal(t, refusals, cost.Refusals, start)
 			}
 		})
 	}
@@ -147,7 +161,7 @@ func TestIsolatedQueuesLogOneErrorTogether(t *testing.T) {
 	for _, queue := range numbered("work-", 3) {
 		configs = append(configs, ladder.ConsumerConfig{Queue: queue, Destinations: []string{queue}, FailedQueue: "failed"})
 	}
-	assert.Equal(t, 1+2*len(configs), startCost(t, l, url, configs...).Refusals, "each new queue and its entry are looked for")
+	assert.Equal(t, newLadderRefusals+1+2*len(configs), startCost(t, l, url, configs...).Refusals, "each new queue and its entry are looked for")
 	assert.Equal(t, 1, startCost(t, l, url, configs...).Refusals)
 }
 
@@ -162,7 +176,7 @@ func TestReconnectingConsumerLogsNoError(t *testing.T) {
 	fixture.Internals.Subscriber(c).SetPauseInterval(fixture.Never)
 	fixture.StartConsumer(t, c, doNothing)
 	first := proxy.Traffic()
-	assert.Equal(t, 3, first.Refusals, "one for each argument that differs")
+	assert.Equal(t, newLadderRefusals+3, first.Refusals, "one for each argument that differs")
 
 	proxy.Cut()
 	require.Eventually(t, func() bool { return proxy.Traffic().Since(first).Answers > 10 && c.Healthy() == nil }, testwait.Limit, 5*time.Millisecond)

@@ -1,0 +1,177 @@
+package session
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+)
+
+// AMQP cannot ask whether a binding exists, so each session binds again. In a cluster, that is a
+// replicated write even if it changes nothing, and hundreds of bindings take seconds. This file
+// lets a message wait only for the bindings on its route, and renews the others in the background.
+
+// A LazySetup is a Setup whose bindings can wait if its queues and exchanges exist. A Setup with a
+// prerequisite is never lazy itself, and its messages wait for the prerequisite's bindings.
+type LazySetup interface {
+	Setup
+	// SetUpLazily replaces a session's first call of SetUp, unless something is known to be missing.
+	// It returns the bindings that it has left out, or nil if it has done all that SetUp does.
+	SetUpLazily(context.Context, *Session) (*Bindings, error)
+}
+
+// Bindings are the bindings that a LazySetup has left out.
+type Bindings struct {
+	// Requests has one request for each binding, beginning with those that most messages need.
+	Requests []Request
+	// Route returns the indexes of the requests that a message with the routing key needs.
+	Route func(key string) []int
+}
+
+const (
+	// If messages wait for manyBindings, all earlier requests are sent too. Routes change as delays
+	// run down, so a large batch would otherwise need many more round trips.
+	manyBindings = 64
+	// The background work has renewalSteps steps, about a second apart. After a slow step, it rests
+	// for restFactor times as long as the step took, so that a fleet does not saturate the broker.
+	renewalSteps, restFactor = 40, 4
+)
+
+// A lazyBinder sends the Bindings of one setup on one session.
+type lazyBinder struct {
+	*Bindings
+	session *Session
+	setup   Setup
+	run     *setupRun // the run that has left the bindings out
+
+	mu        sync.Mutex
+	bound     []bool        // by index, like wanted
+	wanted    []bool        // a message has needed the binding
+	roundDone chan struct{} // closed when bindWanted returns; nil if it is not running
+}
+
+// BindRoute returns nil if the bindings for a routing key exist. Otherwise it begins to bind them,
+// and returns a channel. When that channel is closed, call SetUp, which reports a failure, and then
+// BindRoute again. The setup must have succeeded before the first call.
+func (s *Session) BindRoute(setup Setup, key string) <-chan struct{} {
+	if !s.anyLazy.Load() {
+		return nil
+	}
+	if prerequisite := setup.Needs(); prerequisite != nil {
+		setup = prerequisite
+	}
+	b := s.lazyBinderOf(setup)
+	if b == nil {
+		return nil
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	unbound := slices.DeleteFunc(b.Route(key), func(i int) bool { return b.bound[i] })
+	if len(unbound) == 0 {
+		return nil
+	}
+	for _, i := range unbound {
+		b.wanted[i] = true
+	}
+	if b.roundDone == nil {
+		b.roundDone = make(chan struct{})
+		go b.bindWanted()
+	}
+	return b.roundDone
+}
+
+func (s *Session) lazyBinderOf(setup Setup) *lazyBinder {
+	s.setupMu.Lock()
+	defer s.setupMu.Unlock()
+	return s.lazy[setup]
+}
+
+// bindLazily takes over the bindings that a successful run has left out.
+func (s *Session) bindLazily(setup Setup, run *setupRun, bindings *Bindings) {
+	n := len(bindings.Requests)
+	b := &lazyBinder{Bindings: bindings, session: s, setup: setup, run: run, bound: make([]bool, n), wanted: make([]bool, n)}
+	s.setupMu.Lock()
+	defer s.setupMu.Unlock()
+	s.lazy[setup] = b
+	s.anyLazy.Store(true)
+	go b.bindRest()
+}
+
+// setAllBound records that all bindings of a setup exist.
+func (s *Session) setAllBound(setup Setup) {
+	s.setupMu.Lock()
+	defer s.setupMu.Unlock()
+	delete(s.lazy, setup)
+	s.anyLazy.Store(len(s.lazy) > 0)
+}
+
+// bindWanted binds in one round trip what all waiting messages need. If that fails, it runs the
+// whole setup, which declares a missing object or explains the refusal.
+func (b *lazyBinder) bindWanted() {
+	indexes := b.unbound(func(i int) bool { return b.wanted[i] })
+	if len(indexes) >= manyBindings {
+		last := slices.Max(indexes)
+		indexes = b.unbound(func(i int) bool { return i <= last })
+	}
+	if err := b.bind(indexes, b.session.PipelineSetup); err != nil {
+		_ = b.session.SetUpAgain(context.Background(), b.setup, b.run.startedAt.Add(time.Nanosecond), Explain(err))
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	close(b.roundDone)
+	b.roundDone = nil
+}
+
+// bindRest renews the other bindings, which waiting messages and passive programs may need. It
+// gives up at a refusal, because an operator may be removing the objects on purpose.
+func (b *lazyBinder) bindRest() {
+	s, perStep := b.session, len(b.Requests)/renewalSteps+1
+	for took := time.Duration(0); ; {
+		select {
+		case <-time.After(max(time.Second/2+rand.N(time.Second), restFactor*took)):
+		case <-s.done:
+			return
+		}
+		indexes, began := b.unbound(func(int) bool { return true }), time.Now()
+		if len(indexes) == 0 || s.lazyBinderOf(b.setup) != b {
+			s.setAllBound(b.setup)
+			return
+		}
+		if err := b.bind(indexes[:min(perStep, len(indexes))], s.PipelineBestEffort); err != nil {
+			if ChannelRefused(err) {
+				s.logger.Warn("ladder: renewing the ladder's bindings failed", WithHelp(b.setup, "connection", s.config.Name, "error", err)...)
+			}
+			return
+		}
+		took = min(time.Since(began), s.config.SetupTimeout) // an alarm can block a step for hours
+	}
+}
+
+// unbound returns the indexes that are not bound yet, and for which include returns true.
+func (b *lazyBinder) unbound(include func(int) bool) (indexes []int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for i, bound := range b.bound {
+		if !bound && include(i) {
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes
+}
+
+func (b *lazyBinder) bind(indexes []int, pipeline func(context.Context, ...Request) error) error {
+	var requests []Request
+	for _, i := range indexes {
+		requests = append(requests, b.Requests[i])
+	}
+	if err := pipeline(context.Background(), requests...); err != nil {
+		return err
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, i := range indexes {
+		b.bound[i] = true
+	}
+	return nil
+}
