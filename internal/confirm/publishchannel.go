@@ -395,8 +395,8 @@ func (pc *publishChannel) awaitResponse(answered <-chan struct{}, m *Message) {
 		if optional {
 			m.Path.Avoid(fmt.Errorf("no confirm for %v", waited))
 		}
-		if optional || time.Since(time.Unix(0, pc.lastResponseAt.Load())) >= stallTimeout || waited >= channelStallTimeout {
-			pc.session.Drop(fmt.Errorf("exchange %q has confirmed nothing for %v", pc.exchange, waited))
+		if optional || !pc.respondedRecently() || waited >= channelStallTimeout {
+			pc.session.Leave(fmt.Errorf("exchange %q has confirmed nothing for %v", pc.exchange, waited))
 		}
 	}
 }

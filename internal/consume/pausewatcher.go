@@ -30,6 +30,8 @@ const (
 	refusedPolls = 40
 	// If checking the hint takes longer than hintTimeout, the consumer checks the mark instead.
 	hintTimeout = 2 * time.Second
+	// An idle consuming connection is replaced if checking the hint takes longer than nodeTimeout.
+	nodeTimeout = 20 * time.Second
 	// defaultMaxAckDelay limits how long a subscription that is ending delays its acks.
 	defaultMaxAckDelay = 30 * time.Second
 )
@@ -128,7 +130,7 @@ func (w *pauseWatcher) untilPaused(ctx context.Context, on *session.Session) (co
 	return cancelWhen(ctx, wait, func(ctx context.Context) bool {
 		poll++
 		if poll >= nextHint {
-			switch hinted, err := w.hintExists(ctx); {
+			switch hinted, err := w.pollHint(ctx, on); {
 			case errors.Is(err, session.ErrAccessRefused):
 				nextHint = poll + refusedPolls
 			case err == nil && !hinted:
@@ -164,6 +166,25 @@ func (w *pauseWatcher) isPausedNow(ctx context.Context, on *session.Session) boo
 		return err
 	})
 	return paused.Load()
+}
+
+// pollHint is like hintExists, but uses the consuming session if that is idle. The session may be
+// idle because its node is cut off from the cluster, which only a write can reveal.
+func (w *pauseWatcher) pollHint(ctx context.Context, on *session.Session) (bool, error) {
+	if !on.Idle() {
+		return w.hintExists(ctx)
+	}
+	ctx, cancel := context.WithTimeout(ctx, hintTimeout)
+	defer cancel()
+	var hinted atomic.Bool
+	err := await.Call(ctx, func() error {
+		answered := on.LeaveIfIdleAfter(nodeTimeout)
+		defer answered()
+		exists, err := w.names.PauseHint().Peek(ctx, on, false)
+		hinted.Store(exists)
+		return err
+	})
+	return hinted.Load(), err
 }
 
 var errHintUnavailable = errors.New("the publishing connection does not answer")

@@ -17,10 +17,15 @@ import (
 func (s *Session) Call(ctx context.Context, f func() error) error {
 	ctx, cancel := deadline.ForCall(ctx)
 	defer cancel()
+	if ctx.Done() != nil { // a call that cannot time out never drops the session
+		answered := s.watchForFailover()
+		defer answered()
+	}
 	recordTimeout := func() bool {
 		timedOut := errors.Is(ctx.Err(), context.DeadlineExceeded)
 		if timedOut {
 			s.timeoutCause.Store(new(context.Cause(ctx)))
+			s.config.markUnresponsive(s.url)
 		}
 		return timedOut
 	}

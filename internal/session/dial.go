@@ -24,7 +24,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/safe"
 )
 
-// Config configures a session. TLS, SASL, AfterSetUp, Quota, MayHold and Dial are optional.
+// Config configures a session. The fields that are pointers or functions are optional.
 type Config struct {
 	// URLs are AMQP URLs of one broker or of the nodes of a cluster.
 	URLs []string
@@ -47,6 +47,9 @@ type Config struct {
 	AfterSetUp func(Setup)
 	// Quota, if not nil, limits the channels of publishers. Several sessions can share a Quota.
 	Quota *Quota
+	// Unresponsive has the URLs whose nodes have recently failed to answer, and which are therefore
+	// tried last. Several sessions can share the set.
+	Unresponsive *ExpiringSet
 	// MayHold lets tests replace the version check in [Session.MayHold].
 	MayHold MayHoldFunc
 	// Dial opens the socket; nil means a [net.Dialer]. Only tests set it.
@@ -125,7 +128,7 @@ func connect(ctx context.Context, config Config, failedURL string, generation ui
 	if err != nil {
 		return nil, "", Explain(err)
 	}
-	return newSession(ctx, d.conn, d.socket, config, generation, logger, events), d.url, nil
+	return newSession(ctx, d, config, generation, logger, events), d.url, nil
 }
 
 type dialResult struct {
@@ -134,22 +137,18 @@ type dialResult struct {
 	url    string
 }
 
-// dial tries the URLs in random order, except that failedURL comes last. It returns the first
-// connection that succeeds, or the errors of all URLs.
+// dial tries the URLs in random order, except that failedURL and then the unresponsive ones come
+// last. It returns the first connection that succeeds, or the errors of all URLs.
 func dial(ctx context.Context, config Config, failedURL string) (dialResult, error) {
 	urls := slices.Clone(config.URLs)
 	rand.Shuffle(len(urls), func(i, j int) { urls[i], urls[j] = urls[j], urls[i] })
-	slices.SortStableFunc(urls, func(a, b string) int {
-		switch {
-		case a == b:
-			return 0
-		case a == failedURL:
-			return 1
-		case b == failedURL:
-			return -1
+	rank := map[string]int{failedURL: 1}
+	for _, url := range urls {
+		if config.isUnresponsive(url) {
+			rank[url] += 2
 		}
-		return 0
-	})
+	}
+	slices.SortStableFunc(urls, func(a, b string) int { return rank[a] - rank[b] })
 	var errs []error
 	for _, url := range urls {
 		conn, socket, err := dialURL(ctx, config, url)
@@ -161,6 +160,9 @@ func dial(ctx context.Context, config Config, failedURL string) (dialResult, err
 		}
 		if err == nil {
 			return dialResult{conn, socket, url}, nil
+		}
+		if errors.Is(err, context.DeadlineExceeded) {
+			config.markUnresponsive(url)
 		}
 		if redact.Ambiguous(url) {
 			err = redact.Error(err, amqp.ErrCredentials)

@@ -1,27 +1,91 @@
 package session
 
 import (
+	"errors"
 	"fmt"
 	"time"
 )
 
-// LeaveAfter drops the session unless the caller, who waits for the broker, calls answered() within
-// the timeout. The timeout starts over if an alarm blocks the connection when it ends.
-func (s *Session) LeaveAfter(timeout time.Duration) (answered func()) {
+// A node that has lost its peers keeps its clients, accepts new ones, and answers heartbeats and
+// reads. Only writes hang. This file ends a session whose calls get no answer, and makes the next
+// sessions prefer other nodes.
+
+const (
+	// failoverTimeout is how long an idle session waits for an answer if it could try another node.
+	// During an election, healthy nodes took up to 11 seconds for a write.
+	failoverTimeout = 12 * time.Second
+	// unresponsiveTTL is how long a URL stays in Config.Unresponsive.
+	unresponsiveTTL = 5 * time.Minute
+)
+
+func (c *Config) isUnresponsive(url string) bool {
+	return c.Unresponsive != nil && c.Unresponsive.Has(url)
+}
+
+func (c *Config) markUnresponsive(url string) {
+	if c.Unresponsive != nil {
+		c.Unresponsive.Add(unresponsiveTTL, url)
+	}
+}
+
+// Leave is like Drop, for a node that does not answer. Its URL is tried last for a while.
+func (s *Session) Leave(reason error) {
+	s.config.markUnresponsive(s.url)
+	s.Drop(reason)
+}
+
+// KeepWhile registers a function that reports whether the session does useful work, which a
+// reconnect would interrupt. The function must not block.
+func (s *Session) KeepWhile(needed func() bool) (unregister func()) {
+	s.needs.Store(&needed, nil)
+	return func() { s.needs.Delete(&needed) }
+}
+
+// Idle reports whether all functions given to KeepWhile return false.
+func (s *Session) Idle() bool {
+	for key := range s.needs.Range {
+		if needed, _ := key.(*func() bool); (*needed)() {
+			return false
+		}
+	}
+	return true
+}
+
+// watchForFailover applies failoverTimeout to a call. A session that had no better choice than an
+// unresponsive node is exempt, so programs still get started if all nodes are merely busy.
+func (s *Session) watchForFailover() (answered func()) {
+	if !s.mayFailOver {
+		return func() {}
+	}
+	// A starting consumer has waited for its publishing connection, which may have left this node.
+	if !s.hasCalled.Swap(true) && s.config.isUnresponsive(s.url) && s.Idle() {
+		s.Drop(errors.New("the node has not answered another connection"))
+	}
+	return s.LeaveIfIdleAfter(failoverTimeout)
+}
+
+// LeaveIfIdleAfter watches a call to the broker. Unless answered() is called within the timeout, it
+// calls Leave as soon as the session is idle. If an alarm blocks the connection at that time, the
+// timeout starts over after the alarm.
+func (s *Session) LeaveIfIdleAfter(timeout time.Duration) (answered func()) {
 	done := make(chan struct{})
 	go func() {
-		for {
+		for wait := timeout; ; {
 			select {
 			case <-done:
 				return
-			case <-time.After(timeout):
+			case <-time.After(wait):
 			}
-			until, _ := s.Blocked()
-			if until == nil {
-				s.Drop(fmt.Errorf("a call has got no answer for %v", timeout))
+			switch until, _ := s.Blocked(); {
+			case until != nil:
+				<-until
+				wait = timeout
+			case !s.Idle():
+				wait = time.Second
+			default:
+				s.Leave(fmt.Errorf("a call has got no answer for %v: the node is overloaded, or cut off from its cluster", timeout))
 				return
 			}
-			<-until
 		}
 	}()
 	return func() { close(done) }

@@ -153,7 +153,7 @@ func (r *Reconnector) run() {
 			}
 			continue
 		}
-		session.reconnector = r
+		session.reconnector, session.mayFailOver = r, len(r.config.URLs) > 1 && !r.config.isUnresponsive(url)
 		up := time.Now()
 		r.logger.Info("ladder: connected", "connection", r.config.Name, "generation", generation, "broker", session.Version())
 		if r.events.Up != nil {

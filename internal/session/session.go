@@ -29,12 +29,17 @@ type Session struct {
 
 	conn   *amqp.Connection
 	socket *transport
+	url    string
 	config Config
 	logger *slog.Logger
 
 	slots       channelSlots
 	idle        idleChannels
 	reconnector *Reconnector // nil if no Reconnector owns the session
+
+	mayFailOver bool        // see watchForFailover
+	hasCalled   atomic.Bool // watchForFailover has watched a call
+	needs       sync.Map    // the keys point to the functions given to KeepWhile
 
 	setupMu sync.Mutex
 	setups  map[Setup]*setupRun   // the latest run of each setup
@@ -58,9 +63,10 @@ type Session struct {
 	timeoutCause atomic.Pointer[error]
 }
 
-func newSession(ctx context.Context, conn *amqp.Connection, socket *transport, config Config, generation uint64, logger *slog.Logger, events Events) *Session {
+func newSession(ctx context.Context, d dialResult, config Config, generation uint64, logger *slog.Logger, events Events) *Session {
+	conn := d.conn
 	s := &Session{
-		Generation: generation, conn: conn, socket: socket, config: config, logger: logger,
+		Generation: generation, conn: conn, socket: d.socket, url: d.url, config: config, logger: logger,
 		slots: newChannelSlots(int(conn.Config.ChannelMax)), setups: make(map[Setup]*setupRun), done: make(chan struct{}),
 		lazy: make(map[Setup]*lazyBinder),
 	}

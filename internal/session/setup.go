@@ -157,9 +157,10 @@ func (s *Session) PipelineSetup(ctx context.Context, requests ...Request) error 
 		ctx, size = context.WithoutCancel(ctx), requestsPerPart
 	}
 	for part := range slices.Chunk(requests, size) {
-		answered := s.LeaveAfter(s.config.SetupTimeout)
+		stopTimeout, stopFailover := s.LeaveIfIdleAfter(s.config.SetupTimeout), s.watchForFailover()
 		err := s.Pipeline(ctx, part...)
-		answered()
+		stopTimeout()
+		stopFailover()
 		if err != nil {
 			if r != nil && !ChannelRefused(err) {
 				r.setupUnanswered.Store(true)

@@ -32,6 +32,7 @@ type broker struct {
 	confirmDelay time.Duration
 	bindDelay    time.Duration // of the answer to a binding
 	commandTime  time.Duration // of the metadata store, which runs one command at a time
+	cutNode      string        // a node that has lost its peers
 
 	connections  []*connection
 	exchanges    map[string]*exchange

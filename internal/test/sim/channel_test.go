@@ -7,6 +7,8 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder"
 )
 
 // This file answers the AMQP methods.
@@ -17,6 +19,7 @@ type channel struct {
 	connection *connection
 	id         uint16
 	closed     bool
+	hanging    bool   // a write waits for a majority, so the channel reads no more
 	current    method // the one that is being answered
 
 	queue       *queue // nil unless it consumes
@@ -38,9 +41,12 @@ func (ch *channel) String() string {
 func (ch *channel) receive(f frame) {
 	d := decoder(f.payload)
 	switch {
+	case ch.hanging:
 	case f.kind == frameMethod:
 		ch.current = method(d.long())
-		if !ch.closed || ch.current == channelOpen || ch.current == channelClose {
+		if ch.connection.isCutOff() && khepriCommands[ch.current] > 0 {
+			ch.hang()
+		} else if !ch.closed || ch.current == channelOpen || ch.current == channelClose {
 			ch.answer(&d)
 		}
 	case ch.closed:
@@ -48,8 +54,19 @@ func (ch *channel) receive(f frame) {
 		ch.incoming.header = d.contentHeader()
 	case f.kind == frameBody: // each body fits into one frame
 		ch.incoming.body = string(d)
-		ch.broker.accept(ch.incoming)
+		if !ch.connection.isCutOff() {
+			ch.broker.accept(ch.incoming)
+		}
 	}
+}
+
+func (ch *channel) hang() {
+	ch.hanging = true
+	ch.broker.after(time.Minute, ch.connection.close)
+}
+
+func (ch *channel) reaches(q *queue) bool {
+	return q.kind == ladder.Classic || !ch.connection.isCutOff()
 }
 
 func (ch *channel) answer(d *decoder) {
@@ -231,6 +248,10 @@ func (ch *channel) consume(d *decoder) {
 			"PRECONDITION_FAILED - invalid arg 'x-stream-offset' for queue '%s' in vhost '/' of queue type rabbit_%s_queue", name, q.kind)
 		return
 	}
+	if !ch.reaches(q) {
+		ch.hang()
+		return
+	}
 	ch.broker.history.addf("%v subscribes to %s with prefetch %d", ch, name, ch.prefetch)
 	ch.queue, ch.consumerTag, ch.noAck = q, tag, options.has(consumeNoAck)
 	q.consumers = append(q.consumers, ch)
@@ -248,7 +269,9 @@ func (ch *channel) cancel() {
 	ch.broker.checker.cancelled(ch, q)
 }
 
-func (ch *channel) hasRoom() bool { return ch.prefetch == 0 || len(ch.unacked) < ch.prefetch }
+func (ch *channel) hasRoom() bool {
+	return ch.reaches(ch.queue) && (ch.prefetch == 0 || len(ch.unacked) < ch.prefetch)
+}
 
 // deliveryNumber returns the number that deliver has given to a message, or 0.
 func deliveryNumber(correlationID string) uint64 {

@@ -18,12 +18,14 @@ import (
 // A client is a program that connects to the broker: the publisher, or one run of a consumer.
 type client struct {
 	name     string
-	stopping bool // its orderly stop has begun
+	stopping bool   // its orderly stop has begun
+	onlyNode string // if set, the client can dial no other node
 }
 
 type connection struct {
 	broker   *broker
 	client   *client
+	node     string // the host that was dialed
 	socket   net.Conn
 	channels map[uint16]*channel
 	unsent   []byte
@@ -33,20 +35,24 @@ type connection struct {
 
 // dialer returns the function with which a client connects. It opens no real socket.
 func (b *broker) dialer(from *client) session.DialFunc {
-	return func(context.Context, string, string) (net.Conn, error) {
+	return func(_ context.Context, _, address string) (net.Conn, error) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if b.down.active() {
+		node, _, _ := net.SplitHostPort(address)
+		reachable := from.onlyNode == "" || from.onlyNode == node
+		if b.down.active() || !reachable {
 			return nil, errors.New("the broker is down")
 		}
 		near, far := net.Pipe()
-		c := &connection{broker: b, client: from, socket: far, channels: map[uint16]*channel{}, changed: sync.NewCond(b.mu)}
+		c := &connection{broker: b, client: from, node: node, socket: far, channels: map[uint16]*channel{}, changed: sync.NewCond(b.mu)}
 		b.connections = append(b.connections, c)
 		go c.read()
 		go c.write()
 		return near, nil
 	}
 }
+
+func (c *connection) isCutOff() bool { return c.node == c.broker.cutNode }
 
 func (c *connection) read() {
 	b := c.broker
