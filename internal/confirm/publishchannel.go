@@ -386,7 +386,7 @@ func (pc *publishChannel) awaitResponse(answered <-chan struct{}, m *Message) {
 		}
 		waited += stallTimeout
 		if !pc.stalled.Swap(true) {
-			attributes := []any{"connection", pc.config.Session.Name, "exchange", pc.exchange, "waited", waited.String()}
+			attributes := pc.session.LogAttributes("exchange", pc.exchange, "waited", waited.String())
 			if m != nil {
 				attributes = session.WithHelp(m.Setup, attributes...)
 			}

@@ -97,6 +97,17 @@ func Redact(url string) string {
 	return fmt.Sprintf("%s://%s/%s", uri.Scheme, net.JoinHostPort(uri.Host, strconv.Itoa(uri.Port)), neturl.PathEscape(uri.Vhost))
 }
 
+// LogAttributes returns the attributes of a log line about the session: the connection's name, the
+// given attributes, the host and the virtual host.
+func (s *Session) LogAttributes(attributes ...any) []any {
+	attributes = append([]any{"connection", s.config.Name}, attributes...)
+	if redact.Ambiguous(s.url) {
+		return append(attributes, "host", redact.Address)
+	}
+	uri, _ := amqp.ParseURI(s.url) // it has been dialed
+	return append(attributes, "host", net.JoinHostPort(uri.Host, strconv.Itoa(uri.Port)), "vhost", uri.Vhost)
+}
+
 // Open connects to one of the URLs, and opens Session.Channel. The session ends when that channel
 // closes. The caller must close the session.
 func Open(ctx context.Context, config Config, logger *slog.Logger) (*Session, error) {

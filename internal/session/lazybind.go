@@ -140,7 +140,7 @@ func (b *lazyBinder) bindRest() {
 		}
 		if err := b.bind(indexes[:min(perStep, len(indexes))], s.PipelineBestEffort); err != nil {
 			if ChannelRefused(err) {
-				s.logger.Warn("ladder: renewing the ladder's bindings failed", WithHelp(b.setup, "connection", s.config.Name, "error", err)...)
+				s.logger.Warn("ladder: renewing the ladder's bindings failed", WithHelp(b.setup, s.LogAttributes("error", err)...)...)
 			}
 			return
 		}

@@ -155,7 +155,7 @@ func (r *Reconnector) run() {
 		}
 		session.reconnector, session.mayFailOver = r, len(r.config.URLs) > 1 && !r.config.isUnresponsive(url)
 		up := time.Now()
-		r.logger.Info("ladder: connected", "connection", r.config.Name, "generation", generation, "broker", session.Version())
+		r.logger.Info("ladder: connected", session.LogAttributes("generation", generation, "broker", session.Version())...)
 		if r.events.Up != nil {
 			r.events.Up(generation)
 		}
@@ -171,7 +171,7 @@ func (r *Reconnector) run() {
 			failures = 1
 		}
 		r.setState(nil, session.Err(), false)
-		r.logger.Warn("ladder: connection lost", "connection", r.config.Name, "generation", generation, "error", session.Err())
+		r.logger.Warn("ladder: connection lost", session.LogAttributes("generation", generation, "error", session.Err())...)
 		if r.events.Lost != nil {
 			r.events.Lost(generation, session.Err())
 		}

@@ -131,9 +131,9 @@ func (s *Session) runSetup(setup Setup, r *setupRun, missingAt time.Time, missin
 		return
 	case errors.Is(r.err, amqp.ErrClosed): // the Reconnector logs why the session has ended
 	case r.err != nil:
-		s.logger.Error("ladder: declaring failed", WithHelp(setup, "connection", s.config.Name, "error", r.err)...)
+		s.logger.Error("ladder: declaring failed", WithHelp(setup, s.LogAttributes("error", r.err)...)...)
 	case missingErr != nil && setup.Needs() == nil:
-		s.logger.Warn("ladder: missing objects were declared again", WithHelp(setup, "connection", s.config.Name, "missing", missingErr)...)
+		s.logger.Warn("ladder: missing objects were declared again", WithHelp(setup, s.LogAttributes("missing", missingErr)...)...)
 	}
 	if r.err != nil {
 		return

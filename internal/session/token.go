@@ -71,7 +71,7 @@ func (s *Session) renewTokens(ctx context.Context) {
 		case err != nil:
 			if time.Since(warned) >= time.Minute {
 				warned = time.Now()
-				safe.Logger(s.logger).Warn("ladder: renewing the token failed, retrying", "connection", s.config.Name, "error", err, "expires", current.expires)
+				safe.Logger(s.logger).Warn("ladder: renewing the token failed, retrying", s.LogAttributes("error", err, "expires", current.expires)...)
 			}
 			pause = min(time.Until(current.expires)/10, time.Minute)
 		case fresh.password == current.password:
@@ -84,7 +84,7 @@ func (s *Session) renewTokens(ctx context.Context) {
 			// fails only if the connection ends, which is also how the broker refuses a token.
 			if err := s.conn.UpdateSecret(fresh.password, "token renewal"); err != nil {
 				if refused, ok := errors.AsType[*amqp.Error](err); ok && refused.Server {
-					safe.Logger(s.logger).Warn("ladder: renewing the token failed, and the broker closed the connection", "connection", s.config.Name, "error", err)
+					safe.Logger(s.logger).Warn("ladder: renewing the token failed, and the broker closed the connection", s.LogAttributes("error", err)...)
 				}
 				return
 			}

@@ -3,6 +3,7 @@ package sim_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"testing"
@@ -237,4 +238,24 @@ func TestElectionEndsNoConnection(t *testing.T) {
 		}
 		assert.Same(t, before, s.consuming(workQueue))
 	})
+}
+
+func TestLogNamesTheNodeButNoPassword(t *testing.T) {
+	t.Parallel()
+	for url, want := range map[string]string{
+		"amqp://user:secret@" + badNode + "/shop":      "host=a.invalid:5672 vhost=shop",
+		"amqp://user:s@" + badNode + "/secret@example": "address hidden",
+	} {
+		inCluster(t, func(t *testing.T, s service, passive bool) {
+			log := new(logText)
+			s.connection.URLs, s.connection.Logger = []string{url}, slog.New(slog.NewTextHandler(log, nil))
+			s.cut(badNode)
+			require.Error(t, s.publisherOn(s.connection, passive).Publish(t.Context(), workQueue, anyMessage))
+			time.Sleep(time.Second)
+			synctest.Wait()
+			assert.NotZero(t, log.count("connection lost"))
+			assert.Equal(t, log.count("\n"), log.count(want))
+			assert.Zero(t, log.count("secret"))
+		})
+	}
 }
