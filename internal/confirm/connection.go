@@ -34,7 +34,6 @@ type connection struct {
 
 func newConnection(s *session.Session, config Config) *connection {
 	c := &connection{session: s, config: config, channels: make(map[channelKey]*publishChannel)}
-	s.KeepWhile(c.isActive)
 	var lowered <-chan struct{}
 	c.maxChannels, lowered = s.ChannelLimit()
 	go func() {
@@ -45,23 +44,6 @@ func newConnection(s *session.Session, config Config) *connection {
 		}
 	}()
 	return c
-}
-
-// isActive reports whether confirms arrive or are awaited. Only awaitResponse may then give up the
-// connection, because it knows that a large message can delay all answers on a slow line.
-func (c *connection) isActive() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, pc := range c.channels {
-		if pc.unconfirmed.Load() > 0 && !isClosed(pc.closed) {
-			return true
-		}
-	}
-	return c.respondedRecently()
-}
-
-func (c *connection) respondedRecently() bool {
-	return time.Since(time.Unix(0, c.lastResponseAt.Load())) < stallTimeout
 }
 
 var errTooManyChannels = errors.New("the broker allows fewer channels, connecting again")

@@ -99,6 +99,9 @@ func newPublishChannel(c *connection, key channelKey) *publishChannel {
 // channel, run drops the session.
 func (pc *publishChannel) run() {
 	defer close(pc.closed)
+	// While confirms are awaited, only awaitResponse may give up, because it allows for slow lines.
+	unregister := pc.session.KeepWhile(func() bool { return pc.unconfirmed.Load() > 0 })
+	defer unregister()
 	refused, err := pc.openChannel()
 	if errors.Is(err, amqp.ErrChannelMax) {
 		pc.closeErr = err
@@ -395,7 +398,7 @@ func (pc *publishChannel) awaitResponse(answered <-chan struct{}, m *Message) {
 		if optional {
 			m.Path.Avoid(fmt.Errorf("no confirm for %v", waited))
 		}
-		if optional || !pc.respondedRecently() || waited >= channelStallTimeout {
+		if optional || time.Since(time.Unix(0, pc.lastResponseAt.Load())) >= stallTimeout || waited >= channelStallTimeout {
 			pc.session.Leave(fmt.Errorf("exchange %q has confirmed nothing for %v", pc.exchange, waited))
 		}
 	}

@@ -50,7 +50,7 @@ type pauseWatcher struct {
 	pollSlot       *stagger.Slot
 	publishSession func(context.Context) (*session.Session, error)
 
-	// hintInFlight is a lock that hintExists takes while it checks for the hint exchange, so that
+	// hintInFlight is a lock that hintExists takes while it uses the publishing session, so that
 	// only one such check runs at a time. It is a channel, so that a caller can stop waiting.
 	hintInFlight chan struct{}
 	paused       atomic.Bool // the last known state
@@ -84,7 +84,7 @@ func (w *pauseWatcher) refresh(ctx context.Context, on *session.Session) (paused
 		return false, nil
 	}
 	if w.passive && !w.paused.Load() {
-		if hinted, err := w.hintExists(ctx); err == nil && !hinted {
+		if hinted, err := w.hintExists(ctx, nil); err == nil && !hinted {
 			return false, nil
 		}
 	}
@@ -130,7 +130,7 @@ func (w *pauseWatcher) untilPaused(ctx context.Context, on *session.Session) (co
 	return cancelWhen(ctx, wait, func(ctx context.Context) bool {
 		poll++
 		if poll >= nextHint {
-			switch hinted, err := w.pollHint(ctx, on); {
+			switch hinted, err := w.hintExists(ctx, on); {
 			case errors.Is(err, session.ErrAccessRefused):
 				nextHint = poll + refusedPolls
 			case err == nil && !hinted:
@@ -154,7 +154,7 @@ func (w *pauseWatcher) isPausedNow(ctx context.Context, on *session.Session) boo
 	if !w.names.CanPause(on.VHost()) || w.hintRefused.Load() {
 		return false
 	}
-	hinted, err := w.hintExists(ctx)
+	hinted, err := w.hintExists(ctx, nil)
 	w.hintRefused.Store(errors.Is(err, session.ErrAccessRefused))
 	if err == nil && !hinted || w.hintRefused.Load() {
 		return false
@@ -168,38 +168,30 @@ func (w *pauseWatcher) isPausedNow(ctx context.Context, on *session.Session) boo
 	return paused.Load()
 }
 
-// pollHint is like hintExists, but uses the consuming session if that is idle. The session may be
-// idle because its node is cut off from the cluster, which only a write can reveal.
-func (w *pauseWatcher) pollHint(ctx context.Context, on *session.Session) (bool, error) {
-	if !on.Idle() {
-		return w.hintExists(ctx)
-	}
+var errHintUnavailable = errors.New("the publishing connection does not answer")
+
+// hintExists checks for the hint exchange, which is a write to the broker's metadata. On a node
+// without a majority, RabbitMQ 4.3.6 closes the connection a minute after such a write.
+//
+// If the consuming session is given and idle, hintExists uses it, because only a write shows
+// whether its node is cut off. Otherwise it uses the publishing connection, and fails while an
+// alarm blocks publishers. Losing that connection costs little, because quorum queues accept
+// nothing without a majority. The consuming connection stays open, and can serve a classic queue.
+func (w *pauseWatcher) hintExists(ctx context.Context, consuming *session.Session) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, hintTimeout)
 	defer cancel()
 	var hinted atomic.Bool
-	err := await.Call(ctx, func() error {
-		answered := on.LeaveIfIdleAfter(nodeTimeout)
-		defer answered()
+	peek := func(on *session.Session) error {
 		exists, err := w.names.PauseHint().Peek(ctx, on, false)
 		hinted.Store(exists)
 		return err
-	})
-	return hinted.Load(), err
-}
-
-var errHintUnavailable = errors.New("the publishing connection does not answer")
-
-// hintExists checks for the hint exchange. The check fails while an alarm blocks publishers.
-//
-// The check is a write to the broker's metadata. If the cluster has no majority, RabbitMQ 4.3.6
-// closes the connection 59 s after such a write. hintExists therefore uses the publishing
-// connection. Losing that connection costs little, because quorum queues accept nothing without a
-// majority. The consuming connection stays open, and can still serve a classic queue.
-func (w *pauseWatcher) hintExists(ctx context.Context) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, hintTimeout)
-	defer cancel()
-	var hinted atomic.Bool
+	}
 	err := await.Call(ctx, func() error {
+		if consuming != nil && consuming.Idle() {
+			answered := consuming.LeaveIfIdleAfter(nodeTimeout)
+			defer answered()
+			return peek(consuming)
+		}
 		select {
 		case w.hintInFlight <- struct{}{}:
 			defer func() { <-w.hintInFlight }()
@@ -213,9 +205,7 @@ func (w *pauseWatcher) hintExists(ctx context.Context) (bool, error) {
 		if until, _ := on.Blocked(); until != nil {
 			return errHintUnavailable
 		}
-		exists, err := w.names.PauseHint().Peek(ctx, on, false)
-		hinted.Store(exists)
-		return err
+		return peek(on)
 	})
 	return hinted.Load(), err
 }

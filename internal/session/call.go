@@ -25,7 +25,7 @@ func (s *Session) Call(ctx context.Context, f func() error) error {
 		timedOut := errors.Is(ctx.Err(), context.DeadlineExceeded)
 		if timedOut {
 			s.timeoutCause.Store(new(context.Cause(ctx)))
-			s.config.markUnresponsive(s.url)
+			s.config.Unresponsive.Add(unresponsiveTTL, s.url)
 		}
 		return timedOut
 	}
@@ -150,7 +150,7 @@ func (s *Session) isolateIfUnsafeName(ctx context.Context, queue string, f func(
 	if len(queue) <= maxSafeBytes || !strings.ContainsFunc(queue, func(r rune) bool { return r > unicode.MaxASCII }) {
 		return f(s)
 	}
-	separate, _, err := connect(ctx, s.config, "", 0, s.logger, Events{})
+	separate, err := connect(ctx, s.config, "", 0, s.logger, Events{})
 	if err != nil { // for example, the broker's connection limit is reached
 		return f(s)
 	}

@@ -111,7 +111,7 @@ func (s *Session) LogAttributes(attributes ...any) []any {
 // Open connects to one of the URLs, and opens Session.Channel. The session ends when that channel
 // closes. The caller must close the session.
 func Open(ctx context.Context, config Config, logger *slog.Logger) (*Session, error) {
-	s, url, err := connect(ctx, config, "", 1, logger, Events{})
+	s, err := connect(ctx, config, "", 1, logger, Events{})
 	if err == nil {
 		opening, cancel := context.WithTimeout(ctx, config.SetupTimeout)
 		defer cancel()
@@ -125,7 +125,7 @@ func Open(ctx context.Context, config Config, logger *slog.Logger) (*Session, er
 			return s, nil
 		}
 		s.Drop(err)
-		err = Explain(fmt.Errorf("%s: %w", Redact(url), s.ExplainTimeout(err)))
+		err = Explain(fmt.Errorf("%s: %w", Redact(s.url), s.ExplainTimeout(err)))
 	}
 	if !Refused(err) {
 		err = NotConnected(err)
@@ -133,29 +133,15 @@ func Open(ctx context.Context, config Config, logger *slog.Logger) (*Session, er
 	return nil, err
 }
 
-// connect dials a new session and returns the URL that answered. It tries failedURL last.
-func connect(ctx context.Context, config Config, failedURL string, generation uint64, logger *slog.Logger, events Events) (*Session, string, error) {
-	d, err := dial(ctx, config, failedURL)
-	if err != nil {
-		return nil, "", Explain(err)
-	}
-	return newSession(ctx, d, config, generation, logger, events), d.url, nil
-}
-
-type dialResult struct {
-	conn   *amqp.Connection
-	socket *transport
-	url    string
-}
-
-// dial tries the URLs in random order, except that failedURL and then the unresponsive ones come
-// last. It returns the first connection that succeeds, or the errors of all URLs.
-func dial(ctx context.Context, config Config, failedURL string) (dialResult, error) {
+// connect dials the URLs in random order, except that failedURL and then the unresponsive ones come
+// last. It returns the first session that succeeds, or the errors of all URLs.
+func connect(ctx context.Context, config Config, failedURL string, generation uint64, logger *slog.Logger, events Events) (*Session, error) {
+	config.Unresponsive = cmp.Or(config.Unresponsive, new(ExpiringSet))
 	urls := slices.Clone(config.URLs)
 	rand.Shuffle(len(urls), func(i, j int) { urls[i], urls[j] = urls[j], urls[i] })
 	rank := map[string]int{failedURL: 1}
 	for _, url := range urls {
-		if config.isUnresponsive(url) {
+		if config.Unresponsive.Has(url) {
 			rank[url] += 2
 		}
 	}
@@ -170,10 +156,10 @@ func dial(ctx context.Context, config Config, failedURL string) (dialResult, err
 			err = fmt.Errorf("%w: %w", amqp.ErrCredentials, err)
 		}
 		if err == nil {
-			return dialResult{conn, socket, url}, nil
+			return newSession(ctx, url, conn, socket, config, generation, logger, events), nil
 		}
 		if errors.Is(err, context.DeadlineExceeded) {
-			config.markUnresponsive(url)
+			config.Unresponsive.Add(unresponsiveTTL, url)
 		}
 		if redact.Ambiguous(url) {
 			err = redact.Error(err, amqp.ErrCredentials)
@@ -183,7 +169,7 @@ func dial(ctx context.Context, config Config, failedURL string) (dialResult, err
 			break
 		}
 	}
-	return dialResult{}, &dialError{errs}
+	return nil, Explain(&dialError{errs})
 }
 
 type dialError struct{ errs []error }

@@ -12,25 +12,15 @@ import (
 
 const (
 	// failoverTimeout is how long an idle session waits for an answer if it could try another node.
-	// During an election, healthy nodes took up to 11 seconds for a write.
+	// During an election, healthy nodes answered within 11 seconds or not at all.
 	failoverTimeout = 12 * time.Second
 	// unresponsiveTTL is how long a URL stays in Config.Unresponsive.
 	unresponsiveTTL = 5 * time.Minute
 )
 
-func (c *Config) isUnresponsive(url string) bool {
-	return c.Unresponsive != nil && c.Unresponsive.Has(url)
-}
-
-func (c *Config) markUnresponsive(url string) {
-	if c.Unresponsive != nil {
-		c.Unresponsive.Add(unresponsiveTTL, url)
-	}
-}
-
 // Leave is like Drop, for a node that does not answer. Its URL is tried last for a while.
 func (s *Session) Leave(reason error) {
-	s.config.markUnresponsive(s.url)
+	s.config.Unresponsive.Add(unresponsiveTTL, s.url)
 	s.Drop(reason)
 }
 
@@ -58,7 +48,7 @@ func (s *Session) watchForFailover() (answered func()) {
 		return func() {}
 	}
 	// A starting consumer has waited for its publishing connection, which may have left this node.
-	if !s.hasCalled.Swap(true) && s.config.isUnresponsive(s.url) && s.Idle() {
+	if !s.hasCalled.Swap(true) && s.config.Unresponsive.Has(s.url) && s.Idle() {
 		s.Drop(errors.New("the node has not answered another connection"))
 	}
 	return s.LeaveIfIdleAfter(failoverTimeout)

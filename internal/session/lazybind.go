@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"slices"
@@ -21,12 +22,14 @@ type LazySetup interface {
 	SetUpLazily(context.Context, *Session) (*Bindings, error)
 }
 
-// Bindings are the bindings that a LazySetup has left out.
+// Bindings are the bindings that a LazySetup has left out on one session.
 type Bindings struct {
-	// Requests has one request for each binding, beginning with those that most messages need.
-	Requests []Request
-	// Route returns the indexes of the requests that a message with the routing key needs.
-	Route func(key string) []int
+	Requests []Request              // one for each binding, beginning with those that most messages need
+	Route    func(key string) []int // the indexes of the requests that a routing key needs
+
+	mu            sync.Mutex
+	bound, wanted []bool        // by index; a binding is wanted once a message has needed it
+	roundDone     chan struct{} // closed when bindWanted returns; nil if it is not running
 }
 
 const (
@@ -38,30 +41,19 @@ const (
 	renewalSteps, restFactor = 40, 4
 )
 
-// A lazyBinder sends the Bindings of one setup on one session.
-type lazyBinder struct {
-	*Bindings
-	session *Session
-	setup   Setup
-	run     *setupRun // the run that has left the bindings out
-
-	mu        sync.Mutex
-	bound     []bool        // by index, like wanted
-	wanted    []bool        // a message has needed the binding
-	roundDone chan struct{} // closed when bindWanted returns; nil if it is not running
-}
-
 // BindRoute returns nil if the bindings for a routing key exist. Otherwise it begins to bind them,
 // and returns a channel. When that channel is closed, call SetUp, which reports a failure, and then
-// BindRoute again. The setup must have succeeded before the first call.
+// BindRoute again. SetUp must have succeeded before the first call.
 func (s *Session) BindRoute(setup Setup, key string) <-chan struct{} {
-	if !s.anyLazy.Load() {
+	if s.lazySetups.Load() == 0 {
 		return nil
 	}
-	if prerequisite := setup.Needs(); prerequisite != nil {
-		setup = prerequisite
+	setup = cmp.Or(setup.Needs(), setup)
+	run := s.ensureSetupRun(setup, time.Time{}, nil)
+	if !run.succeeded() {
+		return run.done
 	}
-	b := s.lazyBinderOf(setup)
+	b := run.leftOut
 	if b == nil {
 		return nil
 	}
@@ -76,46 +68,22 @@ func (s *Session) BindRoute(setup Setup, key string) <-chan struct{} {
 	}
 	if b.roundDone == nil {
 		b.roundDone = make(chan struct{})
-		go b.bindWanted()
+		go s.bindWanted(setup, run)
 	}
 	return b.roundDone
 }
 
-func (s *Session) lazyBinderOf(setup Setup) *lazyBinder {
-	s.setupMu.Lock()
-	defer s.setupMu.Unlock()
-	return s.lazy[setup]
-}
-
-// bindLazily takes over the bindings that a successful run has left out.
-func (s *Session) bindLazily(setup Setup, run *setupRun, bindings *Bindings) {
-	n := len(bindings.Requests)
-	b := &lazyBinder{Bindings: bindings, session: s, setup: setup, run: run, bound: make([]bool, n), wanted: make([]bool, n)}
-	s.setupMu.Lock()
-	defer s.setupMu.Unlock()
-	s.lazy[setup] = b
-	s.anyLazy.Store(true)
-	go b.bindRest()
-}
-
-// setAllBound records that all bindings of a setup exist.
-func (s *Session) setAllBound(setup Setup) {
-	s.setupMu.Lock()
-	defer s.setupMu.Unlock()
-	delete(s.lazy, setup)
-	s.anyLazy.Store(len(s.lazy) > 0)
-}
-
 // bindWanted binds in one round trip what all waiting messages need. If that fails, it runs the
 // whole setup, which declares a missing object or explains the refusal.
-func (b *lazyBinder) bindWanted() {
+func (s *Session) bindWanted(setup Setup, run *setupRun) {
+	b := run.leftOut
 	indexes := b.unbound(func(i int) bool { return b.wanted[i] })
 	if len(indexes) >= manyBindings {
 		last := slices.Max(indexes)
 		indexes = b.unbound(func(i int) bool { return i <= last })
 	}
-	if err := b.bind(indexes, b.session.PipelineSetup); err != nil {
-		_ = b.session.SetUpAgain(context.Background(), b.setup, b.run.startedAt.Add(time.Nanosecond), Explain(err))
+	if err := b.bind(indexes, s.PipelineSetup); err != nil {
+		_ = s.SetUpAgain(context.Background(), setup, run.startedAt.Add(time.Nanosecond), Explain(err))
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -125,8 +93,8 @@ func (b *lazyBinder) bindWanted() {
 
 // bindRest renews the other bindings, which waiting messages and passive programs may need. It
 // gives up at a refusal, because an operator may be removing the objects on purpose.
-func (b *lazyBinder) bindRest() {
-	s, perStep := b.session, len(b.Requests)/renewalSteps+1
+func (s *Session) bindRest(setup Setup, b *Bindings) {
+	perStep := len(b.Requests)/renewalSteps + 1
 	for took := time.Duration(0); ; {
 		select {
 		case <-time.After(max(time.Second/2+rand.N(time.Second), restFactor*took)):
@@ -134,13 +102,13 @@ func (b *lazyBinder) bindRest() {
 			return
 		}
 		indexes, began := b.unbound(func(int) bool { return true }), time.Now()
-		if len(indexes) == 0 || s.lazyBinderOf(b.setup) != b {
-			s.setAllBound(b.setup)
+		if len(indexes) == 0 {
+			s.lazySetups.Add(-1)
 			return
 		}
 		if err := b.bind(indexes[:min(perStep, len(indexes))], s.PipelineBestEffort); err != nil {
 			if ChannelRefused(err) {
-				s.logger.Warn("ladder: renewing the ladder's bindings failed", WithHelp(b.setup, s.LogAttributes("error", err)...)...)
+				s.logger.Warn("ladder: renewing the ladder's bindings failed", WithHelp(setup, s.LogAttributes("error", err)...)...)
 			}
 			return
 		}
@@ -149,7 +117,7 @@ func (b *lazyBinder) bindRest() {
 }
 
 // unbound returns the indexes that are not bound yet, and for which include returns true.
-func (b *lazyBinder) unbound(include func(int) bool) (indexes []int) {
+func (b *Bindings) unbound(include func(int) bool) (indexes []int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i, bound := range b.bound {
@@ -160,7 +128,7 @@ func (b *lazyBinder) unbound(include func(int) bool) (indexes []int) {
 	return indexes
 }
 
-func (b *lazyBinder) bind(indexes []int, pipeline func(context.Context, ...Request) error) error {
+func (b *Bindings) bind(indexes []int, pipeline func(context.Context, ...Request) error) error {
 	var requests []Request
 	for _, i := range indexes {
 		requests = append(requests, b.Requests[i])

@@ -109,7 +109,7 @@ func (s *Session) reauthSession(ctx context.Context, after time.Time) (*Session,
 	stop := context.AfterFunc(r.ctx, cancel) //nolint:contextcheck // Reconnector.Close must cancel the dial too
 	defer stop()
 	ra.dialedAt = time.Now()
-	login, _, err := connect(ctx, r.config, "", 0, r.logger, Events{})
+	login, err := connect(ctx, r.config, "", 0, r.logger, Events{})
 	if err != nil {
 		return nil, err
 	}

@@ -134,8 +134,7 @@ func (r *Reconnector) run() {
 	failures := 0
 	lastURL := ""
 	for generation := uint64(1); ; {
-		session, url, err := connect(r.ctx, r.config, lastURL, generation, r.logger, r.events)
-		lastURL = url
+		session, err := connect(r.ctx, r.config, lastURL, generation, r.logger, r.events)
 		if err != nil {
 			if r.ctx.Err() != nil {
 				return
@@ -153,7 +152,8 @@ func (r *Reconnector) run() {
 			}
 			continue
 		}
-		session.reconnector, session.mayFailOver = r, len(r.config.URLs) > 1 && !r.config.isUnresponsive(url)
+		session.reconnector, lastURL = r, session.url
+		session.mayFailOver = len(r.config.URLs) > 1 && !session.config.Unresponsive.Has(session.url)
 		up := time.Now()
 		r.logger.Info("ladder: connected", session.LogAttributes("generation", generation, "broker", session.Version())...)
 		if r.events.Up != nil {

@@ -42,9 +42,9 @@ type Session struct {
 	needs       sync.Map    // the keys point to the functions given to KeepWhile
 
 	setupMu sync.Mutex
-	setups  map[Setup]*setupRun   // the latest run of each setup
-	lazy    map[Setup]*lazyBinder // the setups with bindings that have yet to be renewed
-	anyLazy atomic.Bool           // lazy is not empty; can be read without setupMu
+	setups  map[Setup]*setupRun // the latest run of each setup
+
+	lazySetups atomic.Int32 // the setups whose left-out bindings are not all renewed yet
 
 	renewing     sync.WaitGroup // the goroutine of renewTokens
 	stopRenewing context.CancelFunc
@@ -63,12 +63,10 @@ type Session struct {
 	timeoutCause atomic.Pointer[error]
 }
 
-func newSession(ctx context.Context, d dialResult, config Config, generation uint64, logger *slog.Logger, events Events) *Session {
-	conn := d.conn
+func newSession(ctx context.Context, url string, conn *amqp.Connection, socket *transport, config Config, generation uint64, logger *slog.Logger, events Events) *Session {
 	s := &Session{
-		Generation: generation, conn: conn, socket: d.socket, url: d.url, config: config, logger: logger,
+		Generation: generation, conn: conn, socket: socket, url: url, config: config, logger: logger,
 		slots: newChannelSlots(int(conn.Config.ChannelMax)), setups: make(map[Setup]*setupRun), done: make(chan struct{}),
-		lazy: make(map[Setup]*lazyBinder),
 	}
 	s.User, _ = credentials(conn.Config.SASL)
 	ctx, s.stopRenewing = context.WithCancel(context.WithoutCancel(ctx))

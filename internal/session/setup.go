@@ -37,6 +37,7 @@ type setupRun struct {
 	// The fields below are set before done is closed.
 
 	prerequisiteDoneAt time.Time
+	leftOut            *Bindings // nil unless the run was lazy
 	err                error
 }
 
@@ -119,15 +120,16 @@ func (s *Session) runSetup(setup Setup, r *setupRun, missingAt time.Time, missin
 	r.prerequisiteDoneAt = time.Now()
 	ctx, cancel := context.WithTimeout(context.Background(), s.config.SetupTimeout)
 	defer cancel()
-	var leftOut *Bindings
 	if lazy, ok := setup.(LazySetup); ok && r.mayBeLazy {
-		leftOut, r.err = lazy.SetUpLazily(ctx, s)
+		r.leftOut, r.err = lazy.SetUpLazily(ctx, s)
 	} else {
 		r.err = setup.SetUp(ctx, s)
 	}
-	switch {
-	case leftOut != nil:
-		s.bindLazily(setup, r, leftOut)
+	switch b := r.leftOut; {
+	case b != nil:
+		b.bound, b.wanted = make([]bool, len(b.Requests)), make([]bool, len(b.Requests))
+		s.lazySetups.Add(1)
+		go s.bindRest(setup, b)
 		return
 	case errors.Is(r.err, amqp.ErrClosed): // the Reconnector logs why the session has ended
 	case r.err != nil:
@@ -135,11 +137,7 @@ func (s *Session) runSetup(setup Setup, r *setupRun, missingAt time.Time, missin
 	case missingErr != nil && setup.Needs() == nil:
 		s.logger.Warn("ladder: missing objects were declared again", WithHelp(setup, s.LogAttributes("missing", missingErr)...)...)
 	}
-	if r.err != nil {
-		return
-	}
-	s.setAllBound(setup)
-	if s.config.AfterSetUp != nil {
+	if r.err == nil && s.config.AfterSetUp != nil {
 		s.config.AfterSetUp(setup)
 	}
 }

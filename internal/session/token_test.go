@@ -106,7 +106,7 @@ func (b *tokenBroker) connectURL(t *testing.T, url string, sasl func(context.Con
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel() // renewals outlive the context of the dial
-	s, _, err := connect(ctx, Config{
+	s, err := connect(ctx, Config{
 		URLs: []string{url + "?heartbeat=0"}, SASL: sasl, DialTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second,
 		Dial: func(context.Context, string, string) (net.Conn, error) {
 			client, server := net.Pipe()

@@ -16,7 +16,7 @@ import (
 // Where RabbitMQ promises nothing, the fake does the worst: it drops unconfirmed messages with their
 // channel, and the transient messages of classic queues at a restart.
 //
-// The fake has no holding queues, streams, clusters, priorities or heartbeats.
+// The fake has no holding queues, streams, elections, priorities or heartbeats.
 // It does not compare the arguments of a declaration, route by BCC, or add headers such as x-death.
 // It adds x-delivery-count only under lowDeliveryLimit, and does not enforce that limit. Unlike a
 // quorum queue, it never delivers after a cancel. It has none of RabbitMQ's bugs.
@@ -28,6 +28,7 @@ var assumptions = []struct{ behaviour, test string }{
 	{"an alarm blocks a connection after a publish, and says so", "TestFaultMemoryAlarm"},
 	{"deleting an exchange if unused fails only if it has a binding", "TestBrokerRefusesMissingObjectsAndExchangesInUse"},
 	{"the refusal of x-stream-offset names the queue's type", "TestBrokerNamesTheQueueTypeWhenItRefusesAnOffset"},
+	{"a node without its peers answers reads, but no writes", "TestFaultNodeLosesItsPeers"},
 
 	{"topic exchanges route by pattern, also to other exchanges", "TestConformance"},
 	{"a queue dead-letters a message with its key after x-message-ttl", "TestConformance"},
