@@ -73,6 +73,10 @@ func start(ctx context.Context, l *lab) (*section, error) {
 	if err != nil {
 		return nil, err
 	}
+	cluster, err := startOnCluster(ctx, l, delay)
+	if err != nil {
+		return nil, err
+	}
 
 	t := table{
 		caption: fmt.Sprintf("The ladder exists, median of %d", rounds),
@@ -95,8 +99,9 @@ func start(ctx context.Context, l *lab) (*section, error) {
 		text: fmt.Sprintf("The time from nothing to a publisher's first confirm, or until a consumer is ready, with a ladder of %d levels. "+
 			"Far means through a proxy that delays each direction by %s, except for TCP's handshake. The proxy counts the longest chain "+
 			"of round trips that follow each other, the calls, and the channels that the broker closes with an error. amqp091-go "+
-			"alone declares and checks nothing, so it is the limit.", ours.Config().Levels, delay),
-		tables: []table{t, first}, figures: []figure{f}, targets: targets,
+			"alone declares and checks nothing, so it is the limit. The cluster's nodes share this machine. There, the delays "+
+			"are random, from an hour to a day, and `Declare` declares the whole ladder again on one near connection.", ours.Config().Levels, delay),
+		tables: []table{t, first, cluster}, figures: []figure{f}, targets: targets,
 	}, nil
 }
 
@@ -141,9 +146,9 @@ func (s starter) timed(url string, ready func()) (took time.Duration, err error)
 }
 
 // quietly returns a Connection that logs only warnings and errors.
-func quietly(url string) *ladder.Connection {
+func quietly(urls ...string) *ladder.Connection {
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	return &ladder.Connection{URLs: []string{url}, Logger: logger}
+	return &ladder.Connection{URLs: urls, Logger: logger}
 }
 
 // startDelay fits into the quick run's ladder.
