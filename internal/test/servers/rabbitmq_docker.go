@@ -36,7 +36,9 @@ func dockerBrokers(ctx context.Context, p profile, n int) (*site, error) {
 	made := &site{source: "docker " + e.image, settings: dockerSettings(p), remove: func(context.Context) error { return nil }}
 	var private string
 	if n > 1 {
-		created, err := testnetwork.New(ctx)
+		// Docker publishes no ports through an internal network. Otherwise it takes the network whose
+		// name sorts first, and a node that leaves this one could lose its clients too.
+		created, err := testnetwork.New(ctx, testnetwork.WithInternal())
 		if err != nil {
 			return nil, err
 		}
