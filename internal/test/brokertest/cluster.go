@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -102,4 +103,20 @@ func (b *Broker) runningNodes(ctx context.Context) (int, error) {
 		}
 	}
 	return running, nil
+}
+
+// UsesKhepri reports whether the node keeps its metadata in Khepri, and not in Mnesia.
+func (b *Broker) UsesKhepri(ctx context.Context) (bool, error) {
+	answer, err := b.evaluate(ctx, "rabbit_feature_flags:is_enabled(khepri_db).")
+	return strings.Contains(answer, "true"), err
+}
+
+// UseDefaultTickTime makes all nodes of the cluster wait a minute for a silent peer, as RabbitMQ
+// does by default. The change takes five seconds, and lasts until a node restarts.
+func (b *Broker) UseDefaultTickTime(ctx context.Context) error {
+	return b.Eval(ctx, `{_, []} = rpc:multicall(net_kernel, set_net_ticktime, [60, 5]),
+		(fun Wait() ->
+			{Times, []} = rpc:multicall(net_kernel, get_net_ticktime, []),
+			lists:usort(Times) =:= [60] orelse begin timer:sleep(100), Wait() end
+		end)().`)
 }
