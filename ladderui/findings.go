@@ -85,7 +85,7 @@ func newFindings(report *ops.Report, timers []finding, queues []queue, mayChange
 		byObject["queue "+q.Name] = q
 	}
 	var first, last []finding
-	for _, found := range report.Findings {
+	for _, found := range overview.MergeFindings(report.Findings) {
 		f := finding{Finding: found, CanRealign: mayChange && (found.Code == ops.BrokerRestarted || found.Code == ops.HoldingBlocked)}
 		if mayChange && f.Code == ops.QueuePaused {
 			f.QueueToResume = strings.TrimPrefix(f.Object, "queue ")

@@ -102,7 +102,7 @@ func withLadderFlags(l *ladder.Ladder, problems []ops.Finding) []ops.Finding {
 
 func printProblems(out io.Writer, findings []ops.Finding, unseen []string) {
 	var last string
-	for _, f := range findings {
+	for _, f := range overview.MergeFindings(findings) {
 		if f.Remedy == last {
 			f.Remedy = "The remedy is the same."
 		} else {

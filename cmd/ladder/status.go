@@ -79,6 +79,7 @@ type status struct {
 	totals   *overview.Overview
 	groups   *messageGroups
 	problems []ops.Finding // each Problem is a whole sentence that names its object
+	merged   []ops.Finding // the problems as they are printed
 	reasons  []*overview.Reason
 }
 
@@ -87,6 +88,7 @@ func newStatus(l *ladder.Ladder, found inspection, groups *messageGroups, only s
 	// Errors of the ladder come first, because they can be the cause of the other problems.
 	s.problems = slices.Concat(s.findingsOf(ops.Error), withLadderFlags(l, s.queueProblems(s.totals)), s.timerProblems(),
 		s.findingsOf(ops.Warning), withLadderFlags(l, s.undecidedProblems()))
+	s.merged = overview.MergeFindings(s.problems)
 	s.reasons = overview.Reasons(s.journal, time.Now().Add(-time.Hour), groups.ofFailedQueues(s.Report), s.Queues)
 	s.reasons = slices.DeleteFunc(s.reasons, func(r *overview.Reason) bool { return !s.totals.Includes(r.Queue) })
 	s.addUnreadFailures()

@@ -20,7 +20,7 @@ type statusRows struct{ problems, queues, reasons int }
 
 // print prints the status. On a terminal it shows as much as fits, unless all is true.
 func (s *status) print(out io.Writer, all bool) error {
-	rows := statusRows{len(s.problems), len(s.totals.Queues), len(s.reasons)}
+	rows := statusRows{len(s.merged), len(s.totals.Queues), len(s.reasons)}
 	if !all {
 		rows.reasons = min(rows.reasons, maxReasons)
 		if screenOf(out).height > 0 {
@@ -70,7 +70,7 @@ func (s *status) printRows(out io.Writer, rows statusRows, isBrief bool) error {
 		return cell{text: text}
 	}
 	printHeadline(out, s.Report)
-	for _, p := range s.problems[:rows.problems] {
+	for _, p := range s.merged[:rows.problems] {
 		if name := strings.TrimPrefix(p.Object, "queue "); isBrief { // a long name must leave room for the problem
 			p.Problem = strings.Replace(p.Problem, name, truncateMiddle(name, screenOf(out).width/2), 1)
 		}
@@ -83,7 +83,7 @@ func (s *status) printRows(out io.Writer, rows statusRows, isBrief bool) error {
 	}
 	unseen := strings.Join(s.allUnseen(), "; ")
 	switch {
-	case len(s.problems) > 0:
+	case len(s.merged) > 0:
 	case s.Stranded != "":
 		printWrapped(out, "", "", strandedVerdict)
 	case unseen != "":
@@ -179,7 +179,7 @@ func (s *status) describeTotals() string {
 // hints returns sentences that say what was left out, and where to look next.
 func (s *status) hints(rows statusRows) (hints []string) {
 	var omitted []string
-	for i, n := range []int{len(s.problems) - rows.problems, len(s.totals.Queues) - rows.queues, len(s.reasons) - rows.reasons} {
+	for i, n := range []int{len(s.merged) - rows.problems, len(s.totals.Queues) - rows.queues, len(s.reasons) - rows.reasons} {
 		if n > 0 {
 			omitted = append(omitted, humanize.Count(n, []string{"problem", "queue", "reason"}[i]))
 		}
@@ -202,7 +202,7 @@ func (s *status) hints(rows statusRows) (hints []string) {
 
 // nextCommands returns the commands that say more about the first problems.
 func (s *status) nextCommands() (all []string) {
-	for _, p := range s.problems {
+	for _, p := range s.merged {
 		command := "`ladder inspect`"
 		switch p.Code {
 		case ops.FailedNotEmpty:

@@ -315,3 +315,33 @@ func TestStatusDoesNotSayLadderTwice(t *testing.T) {
 	s.Findings = []ops.Finding{{Severity: ops.Warning, Object: "ladder ladder.25x1s", Problem: "It is wrong."}}
 	assert.Equal(t, []ops.Finding{{Severity: ops.Warning, Object: "ladder ladder.25x1s", Problem: "ladder.25x1s: It is wrong."}}, s.findingsOf(ops.Warning))
 }
+
+func TestADeadNodeIsPrintedOnce(t *testing.T) {
+	t.Parallel()
+	s := statusOf(t, 0, "")
+	add := func(n int, severity ops.Severity, code ops.Code, problem string) {
+		for range n {
+			s.Findings = append(s.Findings, ops.Finding{Severity: severity, Code: code, Object: fmt.Sprint("queue q", len(s.Findings)), Problem: problem})
+		}
+	}
+	add(4, ops.Error, ops.NoMajority, "It has no majority.")
+	add(20, ops.Warning, ops.MemberDown, "Its members on rabbit@a are down.")
+	add(3, ops.Warning, ops.MemberDown, "Its members on rabbit@b are down.")
+	add(8, ops.Warning, ops.MemberDown, "Its members on rabbit@a are down.")
+	s = newStatus(s.ladder, s.inspection, s.groups, "")
+
+	var brief, detailed strings.Builder
+	require.NoError(t, s.print(&brief, false))
+	printProblems(&detailed, s.Findings, nil)
+	assert.Contains(t, brief.String(), "\n! each of 28 queues: Its members on rabbit@a are down.\n")
+	assert.NotContains(t, brief.String(), "--all")
+	assert.Contains(t, detailed.String(), "member-down: each of 28 queues\n")
+	for _, out := range []string{brief.String(), detailed.String()} {
+		assert.Equal(t, 1, strings.Count(out, "rabbit@a"))
+		assert.Equal(t, 3, strings.Count(out, "rabbit@b"), "a few queues keep their names")
+		assert.Equal(t, 4, strings.Count(out, "has no majority"), "so do queues that have stopped")
+	}
+	problems := newStatusJSON(s).Problems
+	require.Len(t, problems, 35)
+	assert.Equal(t, "queue q4: Its members on rabbit@a are down.", problems[4].Problem)
+}

@@ -1,0 +1,38 @@
+package overview
+
+import (
+	"strings"
+
+	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// maxRepeats is how many queues with the same missing members are still shown by name.
+const maxRepeats = 3
+
+// MergeFindings returns the findings for display. A node that is down causes an [ops.MemberDown]
+// for every queue, and the result has one finding in their place. A Problem may begin with its
+// Object, which is then replaced there too.
+func MergeFindings(findings []ops.Finding) (merged []ops.Finding) {
+	counts, shown := map[string]int{}, map[string]bool{}
+	for _, f := range findings {
+		if f.Code == ops.MemberDown {
+			counts[strings.TrimPrefix(f.Problem, f.Object)]++
+		}
+	}
+	for _, f := range findings {
+		problem, namesObject := strings.CutPrefix(f.Problem, f.Object)
+		if shown[problem] {
+			continue
+		}
+		if n := counts[problem]; n > maxRepeats {
+			shown[problem] = true
+			f.Object = "each of " + humanize.Count(n, "queue")
+			if namesObject {
+				f.Problem = f.Object + problem
+			}
+		}
+		merged = append(merged, f)
+	}
+	return merged
+}
