@@ -121,6 +121,8 @@ func (s *Snapshot) applyLeaders() {
 	}
 }
 
+const uncheckedMembers = "stopped members on running nodes: some queues still have a former leader's statistics, so look again in two minutes"
+
 func (s *Snapshot) withLeader(q management.Queue) management.Queue {
 	current, ok := s.Quorum[q.Name]
 	if !ok {
@@ -128,7 +130,16 @@ func (s *Snapshot) withLeader(q management.Queue) management.Queue {
 	}
 	if version.AtLeast(s.Broker.Version, 3, 13, 0) {
 		// In these versions, only the statistics show a stopped member on a running node.
-		current.Online = broker.MissingFrom(broker.MissingFrom(q.Online, q.Members), current.Online)
+		stopped := broker.MissingFrom(q.Online, q.Members)
+		// After a partition, RabbitMQ 4.3.6 serves a former leader's statistics for up to two minutes.
+		// q.Leader is current even then, but q.Node is not, or the new leader seems to have stopped.
+		leaderMoved := current.Leader != "" && q.Node != current.Leader
+		outdated := leaderMoved || slices.Contains(stopped, current.Leader)
+		if len(stopped) == 0 || !outdated {
+			current.Online = broker.MissingFrom(stopped, current.Online)
+		} else if !slices.Contains(s.Unchecked, uncheckedMembers) {
+			s.Unchecked = append(s.Unchecked, uncheckedMembers)
+		}
 	}
 	q.Leader, q.Members, q.Online = current.Leader, current.Members, current.Online
 	return q
