@@ -72,7 +72,7 @@ func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err 
 		return false, err
 	}
 	// Don't wait yet, so that the messages of a batch share a round trip, and channels open meanwhile.
-	c.session.BindRoute(m.Setup, m.Key)
+	c.session.BindRoute(m.Setup, m.Key) //nolint:contextcheck // other messages share the work
 	pc := c.channelFor(m)
 	outcome := pc.send(ctx, m)
 	if outcome != confirmed && m.Setup.Exchange(m.Exchange).Optional && rerouteIfRefused(m, pc, outcome) {

@@ -351,7 +351,7 @@ func (a *attempt) claimRoute(ctx context.Context) (exchange, key string, ok bool
 		if err != nil || exchange != m.Exchange {
 			break // the route has changed, so Send must route the message again
 		}
-		binding := pc.session.BindRoute(m.Setup, key)
+		binding := pc.session.BindRoute(m.Setup, key) //nolint:contextcheck // other messages share the work
 		if binding == nil {
 			return exchange, key, true
 		}

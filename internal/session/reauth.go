@@ -120,6 +120,7 @@ func (s *Session) reauthSession(ctx context.Context, after time.Time) (*Session,
 			login.setups[setup] = last
 		}
 	}
+	login.lazySetups.Store(s.lazySetups.Load())
 	ra.session = login
 	return login, nil
 }

@@ -25,6 +25,7 @@ var assumptions = []struct{ behaviour, test string }{
 	{"removing a binding that does not exist changes nothing", "TestOnlyShortLivedQueuesUseTheSharedEntry"},
 	{"a missing object closes the channel with NOT_FOUND", "TestBrokerRefusesMissingObjectsAndExchangesInUse"},
 	{"a forbidden binding closes the channel with ACCESS_REFUSED", "TestDeclareWithoutPermissionToBind"},
+	{"a login whose permissions have ended stays open, and is refused", "TestPublisherLogsInAgainWhenItsPermissionsEnd"},
 	{"an alarm blocks a connection after a publish, and says so", "TestFaultMemoryAlarm"},
 	{"deleting an exchange if unused fails only if it has a binding", "TestBrokerRefusesMissingObjectsAndExchangesInUse"},
 	{"the refusal of x-stream-offset names the queue's type", "TestBrokerNamesTheQueueTypeWhenItRefusesAnOffset"},

@@ -228,6 +228,10 @@ func (ch *channel) unbind(d *decoder) {
 
 func (ch *channel) beginPublish(d *decoder) {
 	exchange, key, options := d.name(), d.shortString(), d.flags()
+	if ch.connection.expired {
+		ch.refusef(amqp.AccessRefused, "ACCESS_REFUSED - write access to exchange '%s' in vhost '/' refused", exchange)
+		return
+	}
 	if exchange == defaultExchange || ch.requireExchange(exchange) {
 		ch.published++
 		ch.incoming = publish{

@@ -20,6 +20,7 @@ type client struct {
 	name     string
 	stopping bool   // its orderly stop has begun
 	onlyNode string // if set, the client can dial no other node
+	readRate int    // if set, the bytes that reach the client in a second
 }
 
 type connection struct {
@@ -29,6 +30,7 @@ type connection struct {
 	socket   net.Conn
 	channels map[uint16]*channel
 	unsent   []byte
+	expired  bool       // the login may no longer publish
 	changed  *sync.Cond // of unsent and closed
 	closed   bool
 }
@@ -88,7 +90,14 @@ func (c *connection) read() {
 // write sends frames without holding the lock, because a net.Pipe has no buffer.
 func (c *connection) write() {
 	for {
-		if _, err := c.socket.Write(c.takeUnsent()); err != nil {
+		frames := c.takeUnsent()
+		for rate := c.client.readRate; rate > 0 && len(frames) > rate; frames = frames[rate:] {
+			if _, err := c.socket.Write(frames[:rate]); err != nil {
+				return
+			}
+			time.Sleep(time.Second)
+		}
+		if _, err := c.socket.Write(frames); err != nil {
 			return
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"math/rand/v2"
+	"net"
 	"strings"
 	"sync"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/inside"
 )
 
 // This file tests what a new connection does if its ladder already exists.
@@ -27,7 +29,7 @@ const (
 var anyMessage = amqp.Publishing{Body: []byte("any")}
 
 // withUnboundLevels runs a test on a ladder that lacks only the bindings of its levels.
-func withUnboundLevels(t *testing.T, config ladder.Config, test func(*testing.T, *simulation)) {
+func withUnboundLevels(t *testing.T, config ladder.Config, test func(*simulation)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSimulation(t, &scenario{version: newVersion, ladderType: ladder.Quorum}, new(history))
@@ -45,7 +47,7 @@ func withUnboundLevels(t *testing.T, config ladder.Config, test func(*testing.T,
 			s.broker.exchanges[s.ladder.DeliveryExchange()].bindings = []binding{{"inbox", "#", true}}
 		})
 		s.unbindLevels()
-		test(t, s)
+		test(s)
 	})
 }
 
@@ -115,7 +117,8 @@ func randomBatch(size int, longest time.Duration) []ladder.Message {
 
 func TestMessageWaitsOnlyForTheBindingsOnItsRoute(t *testing.T) {
 	t.Parallel()
-	withUnboundLevels(t, ladder.Config{}, func(t *testing.T, s *simulation) {
+	withUnboundLevels(t, ladder.Config{}, func(s *simulation) {
+		t := s.t
 		s.broker.update(func() { s.broker.bindDelay = roundTrip })
 		p, _ := s.readyPublisher()
 		assert.Zero(t, s.countLevelBindings())
@@ -133,7 +136,8 @@ func TestMessageWaitsOnlyForTheBindingsOnItsRoute(t *testing.T) {
 func TestEachDelayArrivesOnTimeAfterAnInterruptedDeclaration(t *testing.T) {
 	t.Parallel()
 	for _, config := range []ladder.Config{{Levels: 1}, {Levels: 6}, {Levels: 14, Unit: time.Millisecond}} {
-		withUnboundLevels(t, config, func(t *testing.T, s *simulation) {
+		withUnboundLevels(t, config, func(s *simulation) {
+			t := s.t
 			s.broker.update(func() { s.broker.bindDelay = roundTrip })
 			for i := range 64 {
 				s.unbindLevels()
@@ -151,7 +155,8 @@ func TestEachDelayArrivesOnTimeAfterAnInterruptedDeclaration(t *testing.T) {
 
 func TestFirstBatchSharesItsRoundTrips(t *testing.T) {
 	t.Parallel()
-	withUnboundLevels(t, ladder.Config{}, func(t *testing.T, s *simulation) {
+	withUnboundLevels(t, ladder.Config{}, func(s *simulation) {
+		t := s.t
 		s.broker.update(func() { s.broker.bindDelay = roundTrip })
 		p, _ := s.readyPublisher()
 		began := time.Now()
@@ -177,9 +182,31 @@ func TestRetryWaitsForItsBindings(t *testing.T) {
 	})
 }
 
+// The delay runs down during the new login, so the second attempt takes another route.
+func TestNewLoginWaitsForItsBindings(t *testing.T) {
+	t.Parallel()
+	withUnboundLevels(t, ladder.Config{Levels: 12, Unit: 10 * time.Millisecond}, func(s *simulation) {
+		t := s.t
+		from := &client{name: "publisher"}
+		c, dial := s.connect(from), s.broker.dialer(from)
+		inside.Of(s.ladder).SetDial(c, func(ctx context.Context, network, address string) (net.Conn, error) {
+			time.Sleep(roundTrip)
+			return dial(ctx, network, address)
+		})
+		p := s.publisherOn(c, false)
+		require.NoError(t, p.Ping(t.Context()))
+		s.broker.update(func() { s.broker.connections[len(s.broker.connections)-1].expired = true })
+		require.NoError(t, p.PublishDelayed(t.Context(), "mail", 10*time.Second, anyMessage))
+		require.NoError(t, p.Close(t.Context()))
+		time.Sleep(time.Minute)
+		s.assertArrived(1)
+	})
+}
+
 func TestOtherBindingsAreRenewedWithinAMinute(t *testing.T) {
 	t.Parallel()
-	withUnboundLevels(t, ladder.Config{}, func(t *testing.T, s *simulation) {
+	withUnboundLevels(t, ladder.Config{}, func(s *simulation) {
+		t := s.t
 		s.broker.update(func() { s.broker.bindDelay, s.broker.commandTime = 2*roundTrip, 5*time.Millisecond })
 		s.readyPublisher()
 		time.Sleep(10 * time.Second)
@@ -192,7 +219,8 @@ func TestOtherBindingsAreRenewedWithinAMinute(t *testing.T) {
 
 func TestOnlyAMessageDeclaresADeletedLevelAgain(t *testing.T) {
 	t.Parallel()
-	withUnboundLevels(t, ladder.Config{}, func(t *testing.T, s *simulation) {
+	withUnboundLevels(t, ladder.Config{}, func(s *simulation) {
+		t := s.t
 		p, log := s.readyPublisher()
 		level := s.ladder.Topology().Queues[2].Name
 		s.broker.update(func() { delete(s.broker.queues, level) })
@@ -217,14 +245,16 @@ func TestSomeLaddersAreDeclaredWhole(t *testing.T) {
 		"missing exchange": {change: func(b *broker) { delete(b.exchanges, "ladder.25x1s.level-24") }},
 		"other format":     {ladder.Config{Format: ladder.FormatCelery}, func(*broker) {}},
 	} {
-		withUnboundLevels(t, c.config, func(t *testing.T, s *simulation) {
+		withUnboundLevels(t, c.config, func(s *simulation) {
+			t := s.t
 			s.broker.update(func() { c.change(s.broker) })
 			s.readyPublisher()
 			assert.GreaterOrEqual(t, s.countLevelBindings(), len(s.ladder.Topology().Bindings)-1, name)
 			assert.Zero(t, s.loadDuring(time.Hour), name)
 		})
 	}
-	withUnboundLevels(t, ladder.Config{}, func(t *testing.T, s *simulation) {
+	withUnboundLevels(t, ladder.Config{}, func(s *simulation) {
+		t := s.t
 		c := s.connect(&client{name: "publisher"})
 		c.URLs[0] += "/" + strings.Repeat("é", 100) // RabbitMQ could not send its refusal
 		require.NoError(t, s.publisherOn(c, false).Ping(t.Context()))
@@ -234,7 +264,8 @@ func TestSomeLaddersAreDeclaredWhole(t *testing.T) {
 
 func TestUnansweredRenewalDisturbsNothing(t *testing.T) {
 	t.Parallel()
-	withUnboundLevels(t, ladder.Config{}, func(t *testing.T, s *simulation) {
+	withUnboundLevels(t, ladder.Config{}, func(s *simulation) {
+		t := s.t
 		p, log := s.readyPublisher()
 		s.broker.update(func() { s.broker.bindDelay = time.Hour })
 		time.Sleep(5 * time.Minute)
@@ -249,7 +280,8 @@ func TestUnansweredRenewalDisturbsNothing(t *testing.T) {
 
 func TestMessageWithoutItsBindingsIsNotSent(t *testing.T) {
 	t.Parallel()
-	withUnboundLevels(t, ladder.Config{}, func(t *testing.T, s *simulation) {
+	withUnboundLevels(t, ladder.Config{}, func(s *simulation) {
+		t := s.t
 		p, log := s.readyPublisher()
 		s.broker.update(func() { s.broker.bindDelay = time.Hour })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -279,7 +311,8 @@ func TestMessageWithoutItsBindingsIsNotSent(t *testing.T) {
 // A new connection would send the unconfirmed messages a second time.
 func TestBindingThatMeetsAnAlarmKeepsItsConnection(t *testing.T) {
 	t.Parallel()
-	withUnboundLevels(t, ladder.Config{}, func(t *testing.T, s *simulation) {
+	withUnboundLevels(t, ladder.Config{}, func(s *simulation) {
+		t := s.t
 		p, log := s.readyPublisher()
 		s.broker.update(func() {
 			s.broker.bindDelay = 5*time.Minute + time.Second
@@ -296,7 +329,8 @@ func TestBindingThatMeetsAnAlarmKeepsItsConnection(t *testing.T) {
 
 func TestFleetSendsItsFirstBatchesToABusyBroker(t *testing.T) {
 	t.Parallel()
-	withUnboundLevels(t, ladder.Config{}, func(t *testing.T, s *simulation) {
+	withUnboundLevels(t, ladder.Config{}, func(s *simulation) {
+		t := s.t
 		s.broker.update(func() { s.broker.commandTime = 10 * time.Millisecond })
 		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 		defer cancel()
