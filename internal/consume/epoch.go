@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -121,14 +120,10 @@ func (c *Subscriber) openSubscription(ctx, setupCtx context.Context, ep *epoch) 
 		return nil, session.Explain(err)
 	}
 	// A classic queue can work on a node without a majority, and a reconnect could delete it.
-	unregister := ep.session.KeepWhile(func() bool { return ep.queueInfo.Classic || c.isActive() })
+	classic := ep.queueInfo.Classic || ep.queueInfo.Ephemeral
+	unregister := ep.session.KeepWhile(func() bool { return classic || c.inProgress.Load() > 0 })
 	context.AfterFunc(s.contexts.Channel, unregister) //nolint:contextcheck // the subscription outlasts ctx
 	return s, nil
-}
-
-// isActive reports whether a handler is running, or has started within the last ten seconds.
-func (c *Subscriber) isActive() bool {
-	return c.inProgress.Load() > 0 || time.Since(time.Unix(0, c.lastStartAt.Load())) < 10*time.Second
 }
 
 // mayAutoDelete reports whether the broker could delete the queue while it has no consumer. A

@@ -30,8 +30,6 @@ const (
 	refusedPolls = 40
 	// If checking the hint takes longer than hintTimeout, the consumer checks the mark instead.
 	hintTimeout = 2 * time.Second
-	// An idle consuming connection is replaced if checking the hint takes longer than nodeTimeout.
-	nodeTimeout = 20 * time.Second
 	// defaultMaxAckDelay limits how long a subscription that is ending delays its acks.
 	defaultMaxAckDelay = 30 * time.Second
 )
@@ -44,6 +42,7 @@ type pauseWatcher struct {
 	pauseInterval  time.Duration
 	resumeInterval time.Duration
 	maxAckDelay    time.Duration
+	nodeTimeout    time.Duration // an idle consuming connection is replaced if a poll takes longer
 	logger         *slog.Logger
 	program        suggest.Program
 	// Subscriber.Consume sets these two fields.
@@ -62,7 +61,7 @@ func newPauseWatcher(config *Config) *pauseWatcher {
 	return &pauseWatcher{
 		queue: config.Queue, names: config.Names, passive: config.Passive, logger: config.Logger, program: config.Hints,
 		pauseInterval: pausePollInterval, resumeInterval: resumePollInterval, maxAckDelay: defaultMaxAckDelay,
-		hintInFlight: make(chan struct{}, 1),
+		hintInFlight: make(chan struct{}, 1), nodeTimeout: max(20*time.Second, config.SetupTimeout*2/3),
 	}
 }
 
@@ -188,7 +187,7 @@ func (w *pauseWatcher) hintExists(ctx context.Context, consuming *session.Sessio
 	}
 	err := await.Call(ctx, func() error {
 		if consuming != nil && consuming.Idle() {
-			answered := consuming.LeaveIfIdleAfter(nodeTimeout)
+			answered := consuming.LeaveIfIdleAfter(w.nodeTimeout)
 			defer answered()
 			return peek(consuming)
 		}

@@ -43,7 +43,7 @@ type Config struct {
 	WriteTimeout time.Duration
 	// SetupTimeout limits how long opening a channel or running a [Setup] may take.
 	SetupTimeout time.Duration
-	// AfterSetUp is called whenever a Setup has succeeded, with all its bindings. It must not block.
+	// AfterSetUp is called whenever a Setup has succeeded and left nothing out. It must not block.
 	AfterSetUp func(Setup)
 	// Quota, if not nil, limits the channels of publishers. Several sessions can share a Quota.
 	Quota *Quota
@@ -148,15 +148,15 @@ func connect(ctx context.Context, config Config, failedURL string, generation ui
 	slices.SortStableFunc(urls, func(a, b string) int { return rank[a] - rank[b] })
 	var errs []error
 	for _, url := range urls {
-		conn, socket, err := dialURL(ctx, config, url)
+		s, err := dialURL(ctx, config, url)
 		for try := 1; try < maxLoginAttempts && errors.Is(err, errClosedDuringLogin) && Backoff.Wait(ctx, try); try++ {
-			conn, socket, err = dialURL(ctx, config, url)
+			s, err = dialURL(ctx, config, url)
 		}
 		if errors.Is(err, errClosedDuringLogin) && ctx.Err() == nil {
 			err = fmt.Errorf("%w: %w", amqp.ErrCredentials, err)
 		}
 		if err == nil {
-			return newSession(ctx, url, conn, socket, config, generation, logger, events), nil
+			return s.start(ctx, generation, logger, events), nil
 		}
 		if errors.Is(err, context.DeadlineExceeded) {
 			config.Unresponsive.Add(unresponsiveTTL, url)
@@ -177,16 +177,17 @@ type dialError struct{ errs []error }
 func (e *dialError) Error() string   { return errors.Join(e.errs...).Error() }
 func (e *dialError) Unwrap() []error { return e.errs }
 
-func dialURL(ctx context.Context, config Config, url string) (*amqp.Connection, *transport, error) {
+// dialURL returns a session that is not started yet.
+func dialURL(ctx context.Context, config Config, url string) (*Session, error) {
 	ctx, cancel := context.WithTimeout(ctx, config.DialTimeout)
 	defer cancel()
 	uri, err := amqp.ParseURI(url)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	secure, err := tlsFor(uri, config.TLS)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	open := config.Dial
 	if open == nil {
@@ -222,7 +223,7 @@ func dialURL(ctx context.Context, config Config, url string) (*amqp.Connection, 
 		},
 	}
 	if amqpConfig.SASL, err = authMechanisms(ctx, config, url, properties); err != nil {
-		return nil, nil, fmt.Errorf("credentials: %w", err)
+		return nil, fmt.Errorf("credentials: %w", err)
 	}
 	// Always pass the scheme amqp. The Dial function above chooses the port and sets up TLS. With
 	// the scheme amqps, amqp091-go would add a second layer of TLS.
@@ -236,16 +237,16 @@ func dialURL(ctx context.Context, config Config, url string) (*amqp.Connection, 
 		}
 		if ctx.Err() != nil {
 			// Do not wrap err: amqp091-go reports an interrupted handshake as refused access.
-			return nil, nil, fmt.Errorf("%w (%v)", ctx.Err(), err) //nolint:errorlint // see above
+			return nil, fmt.Errorf("%w (%v)", ctx.Err(), err) //nolint:errorlint // see above
 		}
-		return nil, nil, loginError(conn, err)
+		return nil, loginError(conn, err)
 	}
 	if err := checkChannelMax(int(conn.Config.ChannelMax)); err != nil {
 		_ = conn.CloseDeadline(time.Now().Add(config.WriteTimeout))
-		return nil, nil, err
+		return nil, err
 	}
 	frames.frameSize.Store(int64(conn.Config.FrameSize))
-	return conn, socket, nil
+	return &Session{conn: conn, socket: socket, frames: frames, url: url, config: config}, nil
 }
 
 // tlsFor returns the TLS configuration for a URL by the same rules as amqp091-go, or nil if the

@@ -12,8 +12,10 @@ import (
 
 const (
 	// failoverTimeout is how long an idle session waits for an answer if it could try another node.
-	// During an election, healthy nodes answered within 11 seconds or not at all.
+	// During an election, writes on healthy nodes took up to 11 seconds, and some got no answer.
 	failoverTimeout = 12 * time.Second
+	// A session is not idle if it has received a part of a message within idleTime.
+	idleTime = 10 * time.Second
 	// unresponsiveTTL is how long a URL stays in Config.Unresponsive.
 	unresponsiveTTL = 5 * time.Minute
 )
@@ -31,18 +33,18 @@ func (s *Session) KeepWhile(needed func() bool) (unregister func()) {
 	return func() { s.needs.Delete(&needed) }
 }
 
-// Idle reports whether all functions given to KeepWhile return false.
+// Idle reports whether no messages arrive, and all functions given to KeepWhile return false.
 func (s *Session) Idle() bool {
 	for key := range s.needs.Range {
 		if needed, _ := key.(*func() bool); (*needed)() {
 			return false
 		}
 	}
-	return true
+	return time.Since(time.Unix(0, s.frames.lastContentAt.Load())) > idleTime
 }
 
-// watchForFailover applies failoverTimeout to a call. A session that had no better choice than an
-// unresponsive node is exempt, so programs still get started if all nodes are merely busy.
+// watchForFailover applies failoverTimeout to a call, or more if SetupTimeout was raised. A session
+// is exempt if no responsive node was left at its dial, so programs get started if all are busy.
 func (s *Session) watchForFailover() (answered func()) {
 	if !s.mayFailOver {
 		return func() {}
@@ -51,7 +53,7 @@ func (s *Session) watchForFailover() (answered func()) {
 	if !s.hasCalled.Swap(true) && s.config.Unresponsive.Has(s.url) && s.Idle() {
 		s.Drop(errors.New("the node has not answered another connection"))
 	}
-	return s.LeaveIfIdleAfter(failoverTimeout)
+	return s.LeaveIfIdleAfter(max(failoverTimeout, s.config.SetupTimeout*2/5))
 }
 
 // LeaveIfIdleAfter watches a call to the broker. Unless answered() is called within the timeout, it

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -26,11 +27,13 @@ import (
 type headerFilter struct {
 	net.Conn
 	// frameSize is the negotiated frame_max. During the handshake it is 0, and nothing is filtered.
-	frameSize atomic.Int64
+	frameSize     atomic.Int64
+	lastContentAt atomic.Int64 // when bytes of a message were last read, in nanoseconds since 1970
 
 	out *closedChannelFilter
 
 	in          *bufio.Reader
+	isContent   bool         // the current frame is part of a message
 	passThrough int64        // bytes of the current frame that Read has yet to pass on unchanged
 	buffered    bytes.Buffer // the unread part of a frame that nextFrame has copied or sanitized
 }
@@ -40,6 +43,7 @@ const (
 	frameHeaderSize    = 1 + 2 + 4
 	frameOverhead      = frameHeaderSize + 1
 	contentHeaderFrame = 2 // the type of the frame with a message's properties
+	contentBodyFrame   = 3
 )
 
 func newHeaderFilter(conn net.Conn) *headerFilter {
@@ -53,6 +57,9 @@ func (hf *headerFilter) Read(b []byte) (int, error) {
 		if err := hf.nextFrame(); err != nil {
 			return 0, err
 		}
+	}
+	if hf.isContent {
+		hf.lastContentAt.Store(time.Now().UnixNano())
 	}
 	if hf.buffered.Len() > 0 {
 		return hf.buffered.Read(b)
@@ -71,6 +78,7 @@ func (hf *headerFilter) nextFrame() error {
 		return err
 	}
 	size, limit := int64(binary.BigEndian.Uint32(start[3:]))+frameOverhead, int(hf.frameSize.Load())
+	hf.isContent = start[0] == contentHeaderFrame || start[0] == contentBodyFrame
 	if start[0] != contentHeaderFrame || limit == 0 {
 		hf.passThrough = size
 		return nil

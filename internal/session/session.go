@@ -29,6 +29,7 @@ type Session struct {
 
 	conn   *amqp.Connection
 	socket *transport
+	frames *headerFilter
 	url    string
 	config Config
 	logger *slog.Logger
@@ -37,14 +38,13 @@ type Session struct {
 	idle        idleChannels
 	reconnector *Reconnector // nil if no Reconnector owns the session
 
-	mayFailOver bool        // see watchForFailover
-	hasCalled   atomic.Bool // watchForFailover has watched a call
-	needs       sync.Map    // the keys point to the functions given to KeepWhile
+	lazySetups  atomic.Int32 // the setups whose left-out bindings are not all renewed yet
+	mayFailOver bool         // see watchForFailover
+	hasCalled   atomic.Bool  // watchForFailover has watched a call
+	needs       sync.Map     // the keys point to the functions given to KeepWhile
 
 	setupMu sync.Mutex
 	setups  map[Setup]*setupRun // the latest run of each setup
-
-	lazySetups atomic.Int32 // the setups whose left-out bindings are not all renewed yet
 
 	renewing     sync.WaitGroup // the goroutine of renewTokens
 	stopRenewing context.CancelFunc
@@ -63,16 +63,14 @@ type Session struct {
 	timeoutCause atomic.Pointer[error]
 }
 
-func newSession(ctx context.Context, url string, conn *amqp.Connection, socket *transport, config Config, generation uint64, logger *slog.Logger, events Events) *Session {
-	s := &Session{
-		Generation: generation, conn: conn, socket: socket, url: url, config: config, logger: logger,
-		slots: newChannelSlots(int(conn.Config.ChannelMax)), setups: make(map[Setup]*setupRun), done: make(chan struct{}),
-	}
-	s.User, _ = credentials(conn.Config.SASL)
+func (s *Session) start(ctx context.Context, generation uint64, logger *slog.Logger, events Events) *Session {
+	s.Generation, s.logger = generation, logger
+	s.slots, s.setups, s.done = newChannelSlots(int(s.conn.Config.ChannelMax)), make(map[Setup]*setupRun), make(chan struct{})
+	s.User, _ = credentials(s.conn.Config.SASL)
 	ctx, s.stopRenewing = context.WithCancel(context.WithoutCancel(ctx))
 	// The channels are buffered because amqp091-go blocks until its errors are received.
-	closed := conn.NotifyClose(make(chan *amqp.Error, 1))
-	blockings := conn.NotifyBlocked(make(chan amqp.Blocking, 1))
+	closed := s.conn.NotifyClose(make(chan *amqp.Error, 1))
+	blockings := s.conn.NotifyBlocked(make(chan amqp.Blocking, 1))
 	go s.watch(closed, blockings, events)
 	s.renewing.Go(func() { s.renewTokens(ctx) })
 	return s

@@ -143,8 +143,8 @@ func (s *Session) runSetup(setup Setup, r *setupRun, missingAt time.Time, missin
 }
 
 // PipelineSetup is like Pipeline, for the hundreds of requests of a large [Setup]. Once such a
-// pipeline has got no answer, the Reconnector's later sessions send the requests in parts, and each
-// part gets the whole SetupTimeout instead of ctx's deadline.
+// pipeline has got no answer, the Reconnector's later sessions send the requests in parts, and the
+// timeouts apply to each part instead of ctx's deadline.
 //
 // The reason is that the broker serves its connections in turns. If hundreds of them run a setup
 // together, all can time out before one has finished, and would then start over forever.

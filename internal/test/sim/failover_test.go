@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -19,6 +21,10 @@ import (
 // This file tests programs whose node has lost its peers, and leaves their writes unanswered.
 
 const badNode, goodNode = "a.invalid", "b.invalid"
+
+// A consumer is idle after 10 s, polls within 16 s, and waits 20 s for the answer. A passive one
+// then waits 2 s for its publishing connection.
+const leaveLimit = 50 * time.Second
 
 // A service is a program that knows three nodes. At first, it reaches only badNode.
 type service struct {
@@ -31,14 +37,16 @@ func (s *simulation) newService() service {
 	from := &client{name: "service", onlyNode: badNode}
 	c := s.connect(from)
 	c.URLs = []string{"amqp://" + badNode, "amqp://" + goodNode, "amqp://c.invalid"}
+	c.WriteTimeout = time.Hour // a busy fake stops reading, and its socket has no buffer
 	return service{s, from, c}
 }
 
 // inCluster runs a test with Passive and without. The work queue is a quorum queue.
-func inCluster(t *testing.T, test func(t *testing.T, s service, passive bool)) {
+func inCluster(t *testing.T, test func(s service, passive bool)) {
 	t.Helper()
 	for _, passive := range []bool{false, true} {
 		t.Run(fmt.Sprint("passive=", passive), func(t *testing.T) {
+			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				sc := scenario{version: newVersion, ladderType: ladder.Quorum, queueType: ladder.Quorum, concurrency: 1}
 				sc.messages = []plannedMessage{{name: "any"}}
@@ -47,7 +55,7 @@ func inCluster(t *testing.T, test func(t *testing.T, s service, passive bool)) {
 				s.checker.publishing(plannedMessage{name: "any"})
 				stop := s.startConsumer("declaring consumer", false)
 				stop()
-				test(t, s.newService(), passive)
+				test(s.newService(), passive)
 			})
 		})
 	}
@@ -87,7 +95,8 @@ func TestConsumerLeavesACutNode(t *testing.T) {
 	t.Parallel()
 	for _, publishingNode := range []string{badNode, goodNode} {
 		for phase := range 16 {
-			inCluster(t, func(t *testing.T, s service, passive bool) {
+			inCluster(t, func(s service, passive bool) {
+				t := s.t
 				s.reachOnly(publishingNode)
 				p := s.publisherOn(s.connection, passive)
 				require.NoError(t, p.Ping(t.Context()))
@@ -97,7 +106,7 @@ func TestConsumerLeavesACutNode(t *testing.T) {
 				time.Sleep(time.Minute + time.Duration(phase)*time.Second)
 				require.NoError(t, p.Publish(t.Context(), workQueue, anyMessage))
 				s.cut(badNode)
-				time.Sleep(48 * time.Second)
+				time.Sleep(leaveLimit)
 				assert.NotEqual(t, badNode, s.consuming(workQueue).node)
 			})
 		}
@@ -106,7 +115,8 @@ func TestConsumerLeavesACutNode(t *testing.T) {
 
 func TestConsumerStaysIfOnlyItsPublishingNodeIsCut(t *testing.T) {
 	t.Parallel()
-	inCluster(t, func(t *testing.T, s service, passive bool) {
+	inCluster(t, func(s service, passive bool) {
+		t := s.t
 		require.NoError(t, s.publisherOn(s.connection, passive).Ping(t.Context()))
 		s.reachOnly(goodNode)
 		<-s.consume(workQueue, passive, 0).Ready()
@@ -119,7 +129,8 @@ func TestConsumerStaysIfOnlyItsPublishingNodeIsCut(t *testing.T) {
 
 func TestConsumerDialsItsLoadBalancerAgain(t *testing.T) {
 	t.Parallel()
-	inCluster(t, func(t *testing.T, s service, passive bool) {
+	inCluster(t, func(s service, passive bool) {
+		t := s.t
 		s.connection.URLs = s.connection.URLs[:1]
 		<-s.consume(workQueue, passive, 0).Ready()
 		before := s.consuming(workQueue)
@@ -132,7 +143,8 @@ func TestConsumerDialsItsLoadBalancerAgain(t *testing.T) {
 
 func TestClassicQueueKeepsItsConnectionWithoutAMajority(t *testing.T) {
 	t.Parallel()
-	inCluster(t, func(t *testing.T, s service, _ bool) {
+	inCluster(t, func(s service, _ bool) {
+		t := s.t
 		s.broker.update(func() { s.broker.declareQueue("classic", nil) })
 		<-s.consume("classic", true, 0).Ready()
 		<-s.consume(workQueue, true, 0).Ready()
@@ -146,7 +158,8 @@ func TestClassicQueueKeepsItsConnectionWithoutAMajority(t *testing.T) {
 
 func TestPassiveConsumerLeavesAfterItsHandlerHasFinished(t *testing.T) {
 	t.Parallel()
-	inCluster(t, func(t *testing.T, s service, passivePublisher bool) {
+	inCluster(t, func(s service, passivePublisher bool) {
+		t := s.t
 		<-s.consume(workQueue, true, 5*time.Minute).Ready()
 		require.NoError(t, s.publisherOn(s.connection, passivePublisher).Publish(t.Context(), workQueue, anyMessage))
 		s.reachOnly("")
@@ -185,7 +198,8 @@ func TestProgramLeavesACutNodeAndTriesItLast(t *testing.T) {
 			}
 		},
 	} {
-		inCluster(t, func(t *testing.T, s service, passive bool) {
+		inCluster(t, func(s service, passive bool) {
+			t := s.t
 			time.AfterFunc(2*time.Second, func() { s.reachOnly("") })
 			began := time.Now()
 			start(s, passive)
@@ -216,7 +230,8 @@ func TestProgramLeavesACutNodeAndTriesItLast(t *testing.T) {
 
 func TestProgramStartsIfAllNodesAreSlow(t *testing.T) {
 	t.Parallel()
-	inCluster(t, func(t *testing.T, s service, othersAreDown bool) {
+	inCluster(t, func(s service, othersAreDown bool) {
+		t := s.t
 		if !othersAreDown {
 			s.reachOnly("")
 		}
@@ -227,9 +242,69 @@ func TestProgramStartsIfAllNodesAreSlow(t *testing.T) {
 	})
 }
 
+// The answers to a consumer's calls arrive only after the message that is on its way.
+func TestSlowDeliveryIsNotTakenForACutNode(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(s service, passive bool) {
+		t := s.t
+		s.client.readRate = 1000
+		<-s.consume(workQueue, passive, 0).Ready()
+		before, p := s.consuming(workQueue), s.publisherOn(s.connect(&client{name: "publisher"}), true)
+		large := plannedMessage{name: strings.Repeat("x", 25*s.client.readRate)}
+		s.messages = append(s.messages, large)
+		s.checker.publishing(large)
+		for range 16 {
+			require.NoError(t, p.Publish(t.Context(), workQueue, amqp.Publishing{Body: []byte(large.name)}))
+			time.Sleep(time.Minute + time.Second)
+		}
+		assert.Same(t, before, s.consuming(workQueue))
+	})
+}
+
+func TestLongSetupTimeoutLetsConsumersStartOnABusyBroker(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(s service, oneURL bool) {
+		t := s.t
+		if oneURL {
+			s.connection.URLs = s.connection.URLs[:1]
+		}
+		log := new(logText)
+		s.connection.Logger = slog.New(slog.NewTextHandler(log, nil))
+		s.connection.SetupTimeout = 5 * time.Minute
+		s.broker.update(func() { s.broker.commandTime = 300 * time.Millisecond })
+		var consumers []*ladder.Consumer
+		for i := range 20 {
+			consumers = append(consumers, s.consume(fmt.Sprint("queue", i), false, 0))
+		}
+		time.Sleep(15 * time.Minute)
+		for _, c := range consumers {
+			assert.NoError(t, c.Healthy())
+		}
+		assert.Zero(t, log.count("connection lost"))
+		s.broker.update(func() { s.broker.commandTime = 0 })
+		time.Sleep(time.Minute)
+	})
+}
+
+// The refusals and answers that many consumers get on a cut node are no sign of life.
+func TestManyConsumersLeaveACutNode(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(s service, _ bool) {
+		t := s.t
+		for i := range 100 {
+			<-s.consume(fmt.Sprint("queue", i), false, 0).Ready()
+		}
+		s.reachOnly("")
+		s.cut(badNode)
+		time.Sleep(leaveLimit)
+		assert.NotEqual(t, badNode, s.consuming("queue99").node)
+	})
+}
+
 func TestElectionEndsNoConnection(t *testing.T) {
 	t.Parallel()
-	inCluster(t, func(t *testing.T, s service, passive bool) {
+	inCluster(t, func(s service, passive bool) {
+		t := s.t
 		<-s.consume(workQueue, passive, 0).Ready()
 		before := s.consuming(workQueue)
 		for range 20 {
@@ -246,7 +321,8 @@ func TestLogNamesTheNodeButNoPassword(t *testing.T) {
 		"amqp://user:secret@" + badNode + "/shop":      "host=a.invalid:5672 vhost=shop",
 		"amqp://user:s@" + badNode + "/secret@example": "address hidden",
 	} {
-		inCluster(t, func(t *testing.T, s service, passive bool) {
+		inCluster(t, func(s service, passive bool) {
+			t := s.t
 			log := new(logText)
 			s.connection.URLs, s.connection.Logger = []string{url}, slog.New(slog.NewTextHandler(log, nil))
 			s.cut(badNode)
