@@ -7,13 +7,11 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// maxRepeats is how many queues with the same missing members are still shown by name.
-const maxRepeats = 3
-
 // MergeFindings returns the findings for display. A node that is down causes an [ops.MemberDown]
-// for every queue, and the result has one finding in their place. A Problem may begin with its
-// Object, which is then replaced there too.
+// for every queue, and the result has one finding in their place. If a Problem begins with the
+// queue's name, the number of queues replaces that name.
 func MergeFindings(findings []ops.Finding) (merged []ops.Finding) {
+	const maxRepeats = 3 // so few queues are still shown by name
 	counts, shown := map[string]int{}, map[string]bool{}
 	for _, f := range findings {
 		if f.Code == ops.MemberDown {
