@@ -52,8 +52,9 @@ func usageAbove(earlier usage) usage {
 func idle(ctx context.Context, l *lab) (*section, error) {
 	const queuesPerProcess = 3
 	count, processes := pick(l, 10, 500), pick(l, 2, 200)
-	// The window is long, because some calls are rare.
-	settle, window := pick(l, 0, 40*time.Second), pick(l, 500*time.Millisecond, 2*time.Minute)
+	// A new connection renews the ladder's bindings within a minute. The window is long, because some
+	// calls are rare.
+	settle, window := pick(l, 0, time.Minute), pick(l, 500*time.Millisecond, 2*time.Minute)
 	ours, err := ladder.New(ladder.Config{Name: "idle", Levels: pick(l, 4, ladder.DefaultLevels)})
 	if err != nil {
 		return nil, err
