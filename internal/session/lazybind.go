@@ -22,14 +22,14 @@ type LazySetup interface {
 	SetUpLazily(context.Context, *Session) (*Bindings, error)
 }
 
-// Bindings are the bindings that a LazySetup has left out on one session.
+// Bindings are the bindings that a LazySetup has left out on a session, and on its new logins.
 type Bindings struct {
 	Requests []Request              // one for each binding, beginning with those that most messages need
 	Route    func(key string) []int // the indexes of the requests that a routing key needs
 
 	mu            sync.Mutex
-	bound, wanted []bool        // by index; a binding is wanted once a message has needed it
-	roundDone     chan struct{} // closed when bindWanted returns; nil if it is not running
+	bound, wanted []bool                     // by index; a binding is wanted once a message has needed it
+	rounds        map[*Session]chan struct{} // closed when the session's running bindWanted returns
 }
 
 const (
@@ -66,11 +66,11 @@ func (s *Session) BindRoute(setup Setup, key string) <-chan struct{} {
 	for _, i := range unbound {
 		b.wanted[i] = true
 	}
-	if b.roundDone == nil {
-		b.roundDone = make(chan struct{})
+	if b.rounds[s] == nil { // another session's round may be waiting for this login to end
+		b.rounds[s] = make(chan struct{})
 		go s.bindWanted(setup, run)
 	}
-	return b.roundDone
+	return b.rounds[s]
 }
 
 // bindWanted binds in one round trip what all waiting messages need. If that fails, it runs the
@@ -87,8 +87,8 @@ func (s *Session) bindWanted(setup Setup, run *setupRun) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	close(b.roundDone)
-	b.roundDone = nil
+	close(b.rounds[s])
+	delete(b.rounds, s)
 }
 
 // bindRest renews the other bindings, which waiting messages and passive programs may need. It

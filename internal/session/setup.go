@@ -127,7 +127,7 @@ func (s *Session) runSetup(setup Setup, r *setupRun, missingAt time.Time, missin
 	}
 	switch b := r.leftOut; {
 	case b != nil:
-		b.bound, b.wanted = make([]bool, len(b.Requests)), make([]bool, len(b.Requests))
+		b.bound, b.wanted, b.rounds = make([]bool, len(b.Requests)), make([]bool, len(b.Requests)), map[*Session]chan struct{}{}
 		s.lazySetups.Add(1)
 		go s.bindRest(setup, b)
 		return

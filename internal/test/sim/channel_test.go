@@ -194,7 +194,7 @@ func (ch *channel) bind(d *decoder, reply method) {
 	if added.toQueue {
 		requireDestination = ch.requireQueue
 	}
-	if ch.broker.refusingBindings.active() {
+	if ch.broker.refusingBindings.active() || ch.connection.expired {
 		ch.refusef(amqp.AccessRefused, "ACCESS_REFUSED - read access to exchange '%s' in vhost '/' refused", source)
 		return
 	}

@@ -30,7 +30,7 @@ type connection struct {
 	socket   net.Conn
 	channels map[uint16]*channel
 	unsent   []byte
-	expired  bool       // the login may no longer publish
+	expired  bool       // the login may no longer publish or bind
 	changed  *sync.Cond // of unsent and closed
 	closed   bool
 }

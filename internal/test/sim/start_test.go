@@ -182,7 +182,8 @@ func TestRetryWaitsForItsBindings(t *testing.T) {
 	})
 }
 
-// The delay runs down during the new login, so the second attempt takes another route.
+// The first message's delay runs down during the new login, so its second attempt takes another
+// route. Meanwhile, the other message's bindings are refused, and wait for that login to end.
 func TestNewLoginWaitsForItsBindings(t *testing.T) {
 	t.Parallel()
 	withUnboundLevels(t, ladder.Config{Levels: 12, Unit: 10 * time.Millisecond}, func(s *simulation) {
@@ -195,11 +196,17 @@ func TestNewLoginWaitsForItsBindings(t *testing.T) {
 		})
 		p := s.publisherOn(c, false)
 		require.NoError(t, p.Ping(t.Context()))
-		s.broker.update(func() { s.broker.connections[len(s.broker.connections)-1].expired = true })
 		require.NoError(t, p.PublishDelayed(t.Context(), "mail", 10*time.Second, anyMessage))
+		s.broker.update(func() { s.broker.connections[len(s.broker.connections)-1].expired = true })
+		var calls sync.WaitGroup
+		for _, delay := range []time.Duration{10 * time.Second, 30 * time.Second} {
+			calls.Go(func() { assert.NoError(t, p.PublishDelayed(t.Context(), "mail", delay, anyMessage)) })
+			time.Sleep(roundTrip / 5)
+		}
+		calls.Wait()
 		require.NoError(t, p.Close(t.Context()))
 		time.Sleep(time.Minute)
-		s.assertArrived(1)
+		s.assertArrived(3)
 	})
 }
 
