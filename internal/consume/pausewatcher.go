@@ -61,7 +61,7 @@ func newPauseWatcher(config *Config) *pauseWatcher {
 	return &pauseWatcher{
 		queue: config.Queue, names: config.Names, passive: config.Passive, logger: config.Logger, program: config.Hints,
 		pauseInterval: pausePollInterval, resumeInterval: resumePollInterval, maxAckDelay: defaultMaxAckDelay,
-		hintInFlight: make(chan struct{}, 1), nodeTimeout: max(20*time.Second, config.SetupTimeout*2/3),
+		hintInFlight: make(chan struct{}, 1), nodeTimeout: max(20*time.Second, config.SetupTimeout/3*2),
 	}
 }
 

@@ -53,7 +53,7 @@ func (s *Session) watchForFailover() (answered func()) {
 	if !s.hasCalled.Swap(true) && s.config.Unresponsive.Has(s.url) && s.Idle() {
 		s.Drop(errors.New("the node has not answered another connection"))
 	}
-	return s.LeaveIfIdleAfter(max(failoverTimeout, s.config.SetupTimeout*2/5))
+	return s.LeaveIfIdleAfter(max(failoverTimeout, s.config.SetupTimeout/5*2))
 }
 
 // LeaveIfIdleAfter watches a call to the broker. Unless answered() is called within the timeout, it
