@@ -276,7 +276,7 @@ func TestFaultManyIdleConsumers(t *testing.T) {
 		all = append(all, c)
 	}
 	fixture.StartAtOnce(t, doNothing, all...)
-	assert.Zero(t, proxy.Traffic().Refusals)
+	assert.Equal(t, newLadderRefusals, proxy.Traffic().Refusals)
 
 	// On a busy machine, a period can include calls that were due before it.
 	var idle brokertest.Traffic
