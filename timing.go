@@ -1,0 +1,58 @@
+package ladder
+
+import (
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/suggest"
+	"github.com/rabbitladder/ladder/internal/wire"
+)
+
+// One cause can affect thousands of messages, so a worker limits these lines of its log.
+const (
+	logLate  = "ladder: message is late"
+	logEarly = "ladder: message is early; look for a policy on the ladder's queues, such as message-ttl, " +
+		"and compare the clocks of the publisher, the broker and this machine"
+	logHanging = "ladder: handler is still running, and may hang; it ignores its context, or has no HandlerTimeout"
+)
+
+// logIfLate writes to the log and the journal if a first attempt's lateness exceeds LateAfter.
+// Without this, a late message that succeeds would leave no trace.
+func (w *worker) logIfLate(r *receivedMessage) {
+	d, limit := r.delivery, w.config.LateAfter
+	if limit < 0 || d.Attempt != 1 || d.Lateness <= limit || d.Lateness-w.ladder.maxRounding(d, wire.LadderKey(r.raw)) <= limit ||
+		w.gate.CausedDelay(d.NotBefore) {
+		return
+	}
+	w.recorder.recordLate(r)
+	attributes := r.appendKey([]any{
+		"queue", d.Queue, "destination", d.Destination, "message_id", wire.PublishedID(&d.Delivery),
+		"due", d.NotBefore.UTC(), "late", d.Lateness.Round(time.Millisecond).String(), "redelivered", d.Redelivered,
+	})
+	if left, ok := wire.LastHop(r.raw.Headers); ok {
+		// Clamp the result, because the broker's clock can differ from ours and the publisher's.
+		waited := min(max(d.NotBefore.Add(d.Lateness).Sub(left), 0), d.Lateness)
+		attributes = append(attributes, "in_queue", waited.Truncate(time.Second).String())
+	}
+	w.logger.Warn(logLate, append(attributes, suggest.Key, w.ladder.inspectCommand())...)
+}
+
+// logIfEarly logs a message that is a minute or more early. A message without a hop has not waited
+// in the ladder, and its due time can be meant for the handler, as Celery's is.
+func (w *worker) logIfEarly(r *receivedMessage) {
+	if d := r.delivery; d.Lateness <= -time.Minute && len(wire.Deaths(r.raw.Headers)) > 0 {
+		w.logger.Error(logEarly, "queue", d.Queue, "destination", d.Destination, "message_id", wire.PublishedID(&d.Delivery),
+			"due", d.NotBefore.UTC(), "early", d.Lateness.Abs().Round(time.Second).String(), suggest.Key, w.ladder.inspectCommand())
+	}
+}
+
+// watchHandler returns a timer that logs the message ten seconds after HandlerTimeout. Without a
+// timeout, it waits for the five minutes after which `ladder status` calls a queue stalled.
+func (w *worker) watchHandler(d *Delivery) *time.Timer {
+	limit, destination, id := 5*time.Minute, d.Destination, d.MessageId // the handler may change d
+	if timeout := w.config.HandlerTimeout; timeout > 0 {
+		limit = max(timeout, timeout+10*time.Second) // the sum can overflow
+	}
+	return time.AfterFunc(limit, func() {
+		w.logger.Warn(logHanging, "queue", w.config.Queue, "destination", destination, "message_id", id, "after", limit.String())
+	})
+}
