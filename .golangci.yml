@@ -191,6 +191,7 @@ linters:
               desc: a published module that imports it freezes it; see docs/design.md
           allow: [
             github.com/rabbitladder/ladder/internal/inside$,
+            github.com/rabbitladder/ladder/internal/loglimit$,
             github.com/rabbitladder/ladder/internal/management$,
             github.com/rabbitladder/ladder/internal/optional$,
             github.com/rabbitladder/ladder/internal/overview$,

@@ -183,7 +183,9 @@ func (c *failedDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio s
 	if err != nil {
 		return err
 	}
-	o, _, err := flags.operator(logTo(stdio.err))
+	logDrops, flushLog := logDropsTo(stdio.err)
+	defer flushLog()
+	o, _, err := flags.operator(logDrops)
 	if err != nil {
 		return err
 	}

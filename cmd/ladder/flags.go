@@ -23,6 +23,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/loglimit"
 	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/redact"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
@@ -194,6 +195,15 @@ func (f *ladderFlags) operator(change ...func(*ops.Config)) (*ops.Operator, *lad
 // logTo returns an option for [ladderFlags.operator] that sends the logs to the given writer.
 func logTo(out io.Writer) func(*ops.Config) {
 	return func(config *ops.Config) { config.Connection.Logger = slog.New(slog.NewTextHandler(out, nil)) }
+}
+
+// logDropsTo is like logTo, but a terminal gets only the first dropped messages, and then a count.
+func logDropsTo(out io.Writer) (option func(*ops.Config), flush func()) {
+	if !screenOf(out).isTerminal() {
+		return logTo(out), func() {}
+	}
+	logger, flush := loglimit.Logger(slog.New(slog.NewTextHandler(out, nil)), "ladder: dropped a message")
+	return func(config *ops.Config) { config.Connection.Logger = logger }, flush
 }
 
 // logWarningsTo is like logTo, but leaves out lines such as a publisher's "connected".

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -67,4 +68,23 @@ func TestLimitIsAnotherNameForMost(t *testing.T) {
 	s := newFailedFixture(t, 5, func(int) string { return "{}" })
 	assert.Len(t, rowsOf(t, s.do("failed", "list", "mailer", "-o", "csv", "--limit", "3")), 3)
 	assert.Contains(t, s.do("history", "--limit", "0").err, "must be at least 1")
+}
+
+func TestDropListsEachMessageUnlessOnATerminal(t *testing.T) {
+	t.Parallel()
+	s := newJournalFixture(t)
+	ch := channel(t, s.address)
+	park := func() {
+		for range 50 {
+			require.NoError(t, ch.Publish("ladder.1x100ms.delivery", "0.nowhere", false, false, amqp.Publishing{}))
+		}
+		fixture.WaitForCount(t, s.address, "ladder.1x100ms.parking", 50)
+	}
+	const drop = "parking drop --yes --note test"
+	park()
+	assert.Equal(t, 50, strings.Count(s.do(drop).err, "dropped a message"))
+	park()
+	out := onTerminal(t, slices.Concat(s.flags, strings.Fields(drop))...).out
+	assert.Equal(t, 6, strings.Count(out, "dropped a message"))
+	assert.Contains(t, out, "lines_omitted=44")
 }

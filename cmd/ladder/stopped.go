@@ -124,7 +124,9 @@ func (c *stoppedDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 	if err != nil {
 		return err
 	}
-	o, l, err := flags.operator(logTo(stdio.err))
+	logDrops, flushLog := logDropsTo(stdio.err)
+	defer flushLog()
+	o, l, err := flags.operator(logDrops)
 	if err != nil {
 		return err
 	}

@@ -44,7 +44,9 @@ func (c *uiCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) 
 	if err != nil {
 		return fmt.Errorf("%w: --listen %q: must be an IP address without a port, such as 0.0.0.0", errUsage, c.Listen)
 	}
-	o, _, err := flags.operator(logTo(stdio.err), func(config *ops.Config) {
+	logDrops, flushLog := logDropsTo(stdio.err)
+	defer flushLog()
+	o, _, err := flags.operator(logDrops, func(config *ops.Config) {
 		if flags.Timeout == defaultTimeout {
 			config.Connection.DialTimeout = 0 // the library's shorter default keeps a page within 15 seconds
 		}
