@@ -15,6 +15,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/safe"
 	"github.com/rabbitladder/ladder/internal/version"
 )
 
@@ -97,6 +98,11 @@ func (s *Session) watch(closed <-chan *amqp.Error, blockings <-chan amqp.Blockin
 				continue
 			}
 			s.setBlocked(b)
+			if b.Active {
+				s.Log(slog.LevelWarn, "ladder: an alarm of the broker blocks publishes and retries; free its memory or disk", "reason", b.Reason)
+			} else {
+				s.Log(slog.LevelInfo, "ladder: the broker's alarm has ended")
+			}
 			events.notifyBlocking(s.Generation, b)
 		}
 	}
@@ -232,6 +238,11 @@ func (s *Session) MayHold(ladder string) bool {
 func (s *Session) Version() string {
 	text, _ := s.conn.Properties["version"].(string)
 	return text
+}
+
+// Log writes a line that names the connection.
+func (s *Session) Log(level slog.Level, message string, attributes ...any) {
+	safe.Logger(s.logger).Log(context.Background(), level, message, s.LogAttributes(attributes...)...)
 }
 
 // VHost returns the name of the virtual host.

@@ -3,8 +3,10 @@ package publishing_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -137,8 +139,10 @@ func TestFaultMemoryAlarm(t *testing.T) {
 	// No message may move when the virtual host is deleted, because that can harm the whole node.
 	l, target := fixture.MustLadder(t, fixture.Slow()), broker.VHost(t)
 	o := &fixture.Outcomes{}
+	var log fixture.LockedBuffer
+	logger := slog.New(slog.NewTextHandler(&log, nil))
 	open := func() *ladder.Publisher {
-		return fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{target}, Observer: o})})
+		return fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(&ladder.Connection{URLs: []string{target}, Observer: o, Logger: logger})})
 	}
 	p, other := open(), open()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -190,6 +194,8 @@ func TestFaultMemoryAlarm(t *testing.T) {
 	require.NoError(t, other.Close(closing))
 	require.NoError(t, closing.Err())
 
+	assert.Regexp(t, `WARN msg="ladder: an alarm of the broker blocks publishes.* reason="low on memory"`, log.String())
+	assert.NotContains(t, log.String(), "alarm has ended")
 	end()
 	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}), "publishing goes on")
 	cancel()
@@ -197,6 +203,7 @@ func TestFaultMemoryAlarm(t *testing.T) {
 	fixture.ClosePublisher(t, p)
 	_, names = o.Seen()
 	assert.Contains(t, names, "unblocked")
+	assert.Equal(t, 1, strings.Count(log.String(), "alarm has ended"))
 }
 
 // TestStalledConnection shows that neither a publish nor Close waits longer than its context for a
