@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"time"
 
@@ -34,6 +35,7 @@ func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.Qu
 	if err != nil {
 		return info, err
 	}
+	c.expectsQueue.Store(!info.Temporary)
 	c.holds.queueArguments.Store(&info.Arguments)
 	c.worker.queueIsClassic.Store(info.Classic)
 	c.worker.checkDeadLetterKeys(info)
@@ -49,6 +51,10 @@ func (c *Consumer) examine(ctx context.Context, on *session.Session) (info decla
 	if !c.config.Passive {
 		c.binder.ForgetRefusal()
 		if !c.examiner.IsForeign() {
+			if c.expectsQueue.Load() && c.binder.IsQueueMissing(ctx, on) && c.expectsQueue.Swap(false) {
+				on.Log(slog.LevelError, "ladder: queue is gone with its messages, and is declared again without its bindings to your own exchanges, "+
+					"which you must restore; "+lossCauses, "queue", c.config.Queue)
+			}
 			err = c.binder.IsolateIfNew(ctx, on, c.config.QueueArguments)
 		}
 		if err == nil {

@@ -46,7 +46,8 @@ func (d *diagnosis) addLadderMissing() {
 		problem += " This virtual host has other ladders: " + broker.Abbreviate(d.snapshot.Ladders.Others) + "."
 	}
 	d.add(Error, LadderMissing, "ladder "+d.ladder.String(), problem,
-		"Check the name, the unit, the number of levels and the virtual host. They must be the same as in your programs. If they are, run `ladder declare`.")
+		"Check the name, the unit, the number of levels and the virtual host. They must be the same as in your programs. If they are, run `ladder declare`. "+
+			"If the ladder has existed before, the messages in its levels are lost.")
 }
 
 func (d *diagnosis) checkExchanges() {

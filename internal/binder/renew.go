@@ -137,7 +137,7 @@ func (b *Binder) checkRoute(ctx context.Context, on *session.Session, timeout ti
 	defer cancel()
 	err := session.Explain(on.Pipeline(call, append(requests, exchange(b.ladder.DeliveryExchange()))...))
 	if ctx.Err() == nil && errors.Is(err, session.ErrMissing) {
-		b.logger.Warn("ladder: part of the queue's route was deleted, binding again; messages may have been parked",
+		b.logger.Warn("ladder: part of the queue's route was deleted, binding again; messages may have been parked, or deleted with an entry queue",
 			"queue", b.queue, "missing", err, suggest.Key, b.hints.Command("status"))
 	}
 	return err == nil

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -45,6 +46,8 @@ type Config struct {
 	SetupTimeout time.Duration
 	// AfterSetUp is called whenever a Setup has succeeded and left nothing out. It must not block.
 	AfterSetUp func(Setup)
+	// Declared has the flags of [Session.Declared] by name. Several sessions can share the map.
+	Declared *sync.Map
 	// Quota, if not nil, limits the channels of publishers. Several sessions can share a Quota.
 	Quota *Quota
 	// Unresponsive has the URLs whose nodes have recently failed to answer, and which are therefore

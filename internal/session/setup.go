@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -135,7 +136,7 @@ func (s *Session) runSetup(setup Setup, r *setupRun, missingAt time.Time, missin
 	case r.err != nil:
 		s.logger.Error("ladder: declaring failed", WithHelp(setup, s.LogAttributes("error", r.err)...)...)
 	case missingErr != nil && setup.Needs() == nil:
-		s.logger.Warn("ladder: missing objects were declared again", WithHelp(setup, s.LogAttributes("missing", missingErr)...)...)
+		s.logger.Warn("ladder: missing objects were declared again; if a queue was deleted, so were its messages", WithHelp(setup, s.LogAttributes("missing", missingErr)...)...)
 	}
 	if r.err == nil && s.config.AfterSetUp != nil {
 		s.config.AfterSetUp(setup)
@@ -167,6 +168,12 @@ func (s *Session) PipelineSetup(ctx context.Context, requests ...Request) error 
 		}
 	}
 	return nil
+}
+
+// Declared returns a flag that outlasts the session, in which a Setup records that its queues exist.
+func (s *Session) Declared(name string) *atomic.Bool {
+	flag, _ := s.config.Declared.LoadOrStore(name, new(atomic.Bool))
+	return flag.(*atomic.Bool) //nolint:forcetypeassert // nothing else is stored
 }
 
 // SetUpErr returns the error of a setup's latest run, or nil if the run has not finished.

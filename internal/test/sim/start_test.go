@@ -238,6 +238,7 @@ func TestOnlyAMessageDeclaresADeletedLevelAgain(t *testing.T) {
 		require.NoError(t, p.PublishDelayed(t.Context(), "mail", 42*time.Second, anyMessage))
 		assert.Equal(t, levelBindings, s.countLevelBindings())
 		assert.Equal(t, 1, log.count("missing objects were declared again"))
+		assert.Equal(t, 1, log.count(ladderIsGone))
 		assert.Zero(t, log.count("connection lost"))
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -412,7 +413,9 @@ func TestConsumerDeclaresAgain(t *testing.T) {
 	brokertest.Quick(t)
 	l, url := fixture.Small(t), brokertest.VHost(t)
 	got := make(chan string, 10)
-	fixture.Start(t, l, ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}},
+	rabbit, log := fixture.ConnectionTo(url), new(fixture.LockedBuffer)
+	rabbit.Logger = slog.New(slog.NewTextHandler(log, nil))
+	fixture.Start(t, l, ladder.ConsumerConfig{Connection: rabbit, Queue: "work", Destinations: []string{"work"}},
 		func(_ context.Context, d *ladder.Delivery) error {
 			got <- string(d.Body)
 			return nil
@@ -427,6 +430,7 @@ func TestConsumerDeclaresAgain(t *testing.T) {
 		q, err := ch.QueueDeclarePassive("work", true, false, false, false, nil)
 		return err == nil && q.Consumers > 0
 	}, testwait.Limit, 20*time.Millisecond)
+	assert.Contains(t, log.String(), "queue is gone with its messages")
 	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{Body: []byte("again")}))
 	select {
