@@ -97,7 +97,10 @@ func (r *alertRules) buildFile() ruleFile {
 	for k := range r.ladder.Config().Levels {
 		rules = append(rules, r.levelStalledRule(k))
 	}
-	rules = append(rules, r.queueMissingRule(), r.parkingNotEmptyRule(), r.failedNotEmptyRule())
+	rules = append(rules, r.queueMissingRule(), r.parkingNotEmptyRule(), r.failedNotEmptyRule(), r.backlogNotFallingRule())
+	if r.ladder.StoppedQueue() != "" {
+		rules = append(rules, r.stoppedNotEmptyRule())
+	}
 	if r.ladder.Config().QueueType == ladder.Quorum {
 		rules = append(rules, r.levelBlockedRule(), r.deadLettersStuckRule(), r.atMostOnceRule())
 	}
@@ -191,6 +194,27 @@ func (r *alertRules) failedNotEmptyRule() alertRule {
 	expr := fmt.Sprintf("max by (queue) (%s unless %s) > 0", lastInWindow(r.readyMessages(failed)), lastInWindow(r.readyMessages(ours)))
 	return r.newRule("LadderFailedNotEmpty", "warning", "1m", expr, "{{ $labels.queue }} has messages",
 		"{{ $value }} messages ran out of attempts, were too old or failed for good. Run `ladder failed list "+labelArgument("queue")+"` to see why.")
+}
+
+// backlogNotFallingRule fires if a consumer's queue has had ready messages for 15 minutes (a window
+// and the "for" period), and has not become shorter. The length includes unacknowledged messages,
+// because taking and requeuing them is no progress. A consumer's queue is one that has a failed
+// queue or an entry queue. The label "helper" keeps the series of these two apart.
+func (r *alertRules) backlogNotFallingRule() alertRule {
+	helpers := "(.+)" + regexp.QuoteMeta(ladder.FailedQueue("")) + "|" + r.entryPrefix() + `\.(.+)`
+	expr := fmt.Sprintf(`max by (queue) (last_over_time(%[1]s[%[2]s])) > 0
+and on (queue) last_over_time(%[1]s[%[2]s] offset %[2]s) > 0
+and on (queue) label_replace(label_replace(%[3]s, "helper", "$1", "queue", "(.+)"), "queue", "$1$2", "queue", %[4]q)
+unless on (queue) resets(%[5]s[%[2]s]) > 0`,
+		r.readyMessages(".+"), promDuration(lookbackWindow), lastInWindow(r.readyMessages(helpers)), helpers, r.totalMessages(".+"))
+	return r.newRule("LadderBacklogNotFalling", "warning", "10m", expr, "The backlog of {{ $labels.queue }} does not fall",
+		"{{ $value }} messages wait. The consumers are gone, hang, hold back, are paused or are too slow. Run `ladder status "+labelArgument("queue")+"`, and read their log.")
+}
+
+func (r *alertRules) stoppedNotEmptyRule() alertRule {
+	expr := fmt.Sprintf("max by (queue) (%s) > 0", lastInWindow(r.totalMessages(anyOf(r.ladder.StoppedQueue()))))
+	return r.newRule("LadderStoppedNotEmpty", "warning", "1d", expr, escapeTemplate(r.ladder.String())+" has had stopped messages for a day",
+		"{{ $value }} messages stay stopped until you replay or drop them. Run `ladder stopped list` to see them.")
 }
 
 // levelBlockedRule fires if a level's dead-letter worker has reached its prefetch limit and the
