@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/ops"
@@ -44,6 +46,43 @@ func TestFaultOverviewOfASilentBroker(t *testing.T) {
 			_, page := s.ask(http.MethodGet, "", nil)
 			assert.Contains(t, page, c.want)
 			assert.Contains(t, page, "this can take 15 seconds")
+		})
+	}
+}
+
+// A silent API uses up most of the page's time. Over a slow line, the rest is too short to count
+// the queues, or to verify them.
+func TestFaultSilentAPIIsNotBlamedOnADistantBroker(t *testing.T) {
+	t.Parallel()
+	for _, bytesPerSecond := range []int{400, 1200} {
+		t.Run(fmt.Sprint(bytesPerSecond), func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, nil)
+			l, err := ladder.New(ladder.Config{Name: "distant", QueueType: ladder.Classic})
+			require.NoError(t, err)
+			fixture.Declare(t, l, s.url)
+			address, err := url.Parse(s.url)
+			require.NoError(t, err)
+			proxy, err := brokertest.NewFaultProxy(t.Context(), address.Host)
+			require.NoError(t, err)
+			t.Cleanup(func() { _ = proxy.Close() })
+			proxy.Slow(brokertest.Upstream, bytesPerSecond)
+			address.Host = proxy.Addr()
+			operator, err := ops.New(ops.Config{
+				Ladder: l, Connection: &ladder.Connection{URLs: []string{address.String()}},
+				ManagementURL: proxied(t, brokertest.For(t).Broker.ManagementURL(), true),
+			})
+			require.NoError(t, err)
+			t.Cleanup(operator.Close)
+			s.serve(operator, nil)
+			blame := regexp.MustCompile(`not answered in time|do not answer|no leader|is down`)
+			var page string
+			require.True(t, testwait.Poll(stepLimit, func() bool { // on a busy machine, the broker can really be too slow
+				_, page = s.ask(http.MethodGet, "", nil)
+				return !blame.MatchString(page)
+			}), "the page blames the broker")
+			assert.Contains(t, page, "management-unreachable")
+			assert.Contains(t, page, "no time was left")
 		})
 	}
 }

@@ -58,7 +58,7 @@ func stuckWarning(report *ops.Report) string {
 		stuck += q.Stuck
 	}
 	if n := int64(len(report.Uncounted)); n > 0 {
-		b.WriteString("Queues that do not answer: " + humanize.Optional(&n) + ". Their messages are not counted. ")
+		b.WriteString("Queues whose messages could not be counted: " + humanize.Optional(&n) + ". ")
 	}
 	if stuck > 0 {
 		b.WriteString("Due messages do not leave their levels: " + humanize.Optional(&stuck) + " stuck. ")

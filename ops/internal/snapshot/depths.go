@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
@@ -20,6 +22,7 @@ type Depths struct {
 	Uncounted     []string         // queues that have no leader or do not answer
 	TimedOut      []string         // the subset of Uncounted that timed out
 	Aborted       bool             // counting stopped after timeouts, and skipped the remaining queues
+	OutOfTime     bool             // the caller's budget has run out, which says nothing about the broker
 }
 
 // ReadDepths counts the ready messages in the ladder's queues, in the queues for failed messages,
@@ -57,8 +60,10 @@ func ReadDepths(ctx context.Context, client *broker.Client, sess *session.Sessio
 		return err
 	}
 	err := readHoldingDepths(ctx, client, sess, s)
-	if len(s.Depths.Uncounted) > 0 {
-		slices.Sort(s.Depths.Uncounted)
+	slices.Sort(s.Depths.Uncounted)
+	if s.Depths.OutOfTime {
+		s.Unchecked = append(s.Unchecked, uncheckedOutOfTime)
+	} else if len(s.Depths.Uncounted) > 0 {
 		s.Unchecked = append(s.Unchecked, "the depth of "+broker.Abbreviate(s.Depths.Uncounted)+": no leader, or no answer")
 	}
 	return err
@@ -101,7 +106,7 @@ func countQueue(ctx context.Context, client *broker.Client, sess *session.Sessio
 // countWithTimeout declares a queue passively. It returns ErrUncounted if the queue has no leader
 // or does not answer in time.
 func countWithTimeout(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
-	if q := s.Quorum[queue]; s.Depths.Aborted || len(q.Members) > 0 && q.Leader == "" {
+	if q := s.Quorum[queue]; s.Depths.Aborted || s.Depths.OutOfTime || (len(q.Members) > 0 && q.Leader == "") {
 		return amqp.Queue{}, broker.ErrUncounted
 	}
 	// A call to a classic queue on a frozen node blocks until the cluster drops that node. Wait
@@ -116,6 +121,9 @@ func countWithTimeout(ctx context.Context, client *broker.Client, sess *session.
 		if err != nil || !late || state.Messages > 0 {
 			return state, err
 		}
+	}
+	if s.Depths.OutOfTime = deadline.Remaining(ctx) < time.Second; s.Depths.OutOfTime {
+		return amqp.Queue{}, broker.ErrUncounted
 	}
 	s.Depths.TimedOut = append(s.Depths.TimedOut, queue)
 	s.Depths.Aborted = len(s.Depths.TimedOut) >= broker.MaxTimedOutQueues || limited.Err() != nil // the timeout ends the session

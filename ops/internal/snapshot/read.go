@@ -19,6 +19,8 @@ import (
 
 const uncheckedWithoutAPI = "bindings, policies, alarms, stopped messages, messages in dead-letter workers, and queues without a leader, which look empty: "
 
+const uncheckedOutOfTime = "some of the ladder's queues and exchanges: no time was left, but `ladder inspect` waits longer"
+
 // Read takes a snapshot.
 func Read(ctx context.Context, client *broker.Client) (*Snapshot, error) {
 	s := New()
@@ -40,6 +42,9 @@ func Read(ctx context.Context, client *broker.Client) (*Snapshot, error) {
 		s.Broker.Cluster = cmp.Or(s.Broker.Cluster, sess.Cluster())
 		return readFromAMQP(ctx, client, sess, s)
 	})
+	if amqpAnswers := len(s.Depths.Ready) > 0; err != nil && amqpAnswers && !s.UsedAPI && deadline.Remaining(ctx) == 0 {
+		s.Depths.OutOfTime, s.Unchecked, err = true, append(s.Unchecked, uncheckedOutOfTime), nil
+	}
 	if err != nil && errors.Is(s.APIError, management.ErrUnreachable) && errors.As(s.APIError, new(deadline.Error)) {
 		err = fmt.Errorf("%w; the management API has not answered either", err)
 	}
@@ -69,7 +74,7 @@ func readFromAPI(ctx context.Context, client *broker.Client, s *Snapshot) error 
 
 // readFromAMQP reads the queues' depths. Without the management API, it also verifies the topology.
 func readFromAMQP(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
-	if err := ReadDepths(ctx, client, sess, s); err != nil {
+	if err := ReadDepths(ctx, client, sess, s); err != nil || s.Depths.OutOfTime {
 		return err
 	}
 	if err := findBlockedHolding(ctx, client, sess, s); err != nil || s.UsedAPI || s.Depths.Aborted {
