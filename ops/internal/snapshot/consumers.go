@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"context"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,21 +16,25 @@ import (
 // Consumers describes the users' queues.
 type Consumers struct {
 	Queues []management.Queue // bound to the ladder, or paused; nil without the management API
-	Paused map[entry.Names]Pause
+	// Unbound has the queues that are not bound, but still have an entry queue, by the names of their
+	// failed queues. No check reads it, because a deployment that retires a queue must pass "verify".
+	Unbound map[string]management.Queue
+	Paused  map[entry.Names]Pause
 	// HeldBack has the names of the queues whose consumers hold back. Only Operator.Inspect sets it.
 	HeldBack []string
 }
 
-// readConsumerQueues reads the users' queues that are bound or paused. It makes at most two list
-// requests, however many queues there are.
+// readConsumerQueues reads the users' queues that are bound, were bound, or are paused. It makes at
+// most two list requests, however many queues there are.
 func readConsumerQueues(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	paused, err := listPauses(ctx, client, s)
 	if err != nil {
 		return err
 	}
-	wanted := boundQueueNames(client, s)
-	for names := range paused {
-		if wanted[names] == "" {
+	bound := boundQueueNames(client, s)
+	wanted := maps.Clone(bound)
+	for _, names := range slices.AppendSeq(slices.Collect(maps.Keys(paused)), maps.Keys(s.Entries.Queues)) {
+		if wanted[names] == "" && names.Exchange() == "" {
 			wanted[names] = names.Target()
 		}
 	}
@@ -37,7 +42,7 @@ func readConsumerQueues(ctx context.Context, client *broker.Client, s *Snapshot)
 	if err != nil {
 		return err
 	}
-	s.Consumers.Queues, s.Consumers.Paused = []management.Queue{}, paused
+	s.Consumers.Queues, s.Consumers.Unbound, s.Consumers.Paused = []management.Queue{}, map[string]management.Queue{}, paused
 	for names, name := range wanted {
 		q, exists := found[names]
 		pause, isPaused := paused[names]
@@ -48,7 +53,11 @@ func readConsumerQueues(ctx context.Context, client *broker.Client, s *Snapshot)
 		if !exists {
 			q.Name = name
 		}
-		if exists || isPaused && name != "" {
+		_, isBound := bound[names]
+		if exists && !isBound {
+			s.Consumers.Unbound[ladder.FailedQueue(q.Name)] = q
+		}
+		if (exists && isBound) || (isPaused && q.Name != "") {
 			s.Consumers.Queues = append(s.Consumers.Queues, q)
 		}
 	}

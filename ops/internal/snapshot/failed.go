@@ -62,6 +62,18 @@ func readFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) e
 	return nil
 }
 
+// AllFailedQueues returns s.Failed.Queues with the failed queues of s.Consumers.Unbound, by name.
+func (s *Snapshot) AllFailedQueues() []FailedQueue {
+	all := slices.Clone(s.Failed.Queues)
+	for _, q := range s.Failed.listed {
+		if _, isUnbound := s.Consumers.Unbound[q.Name]; isUnbound && q.Ready != nil {
+			all = append(all, FailedQueue{q.Name, *q.Ready, optional.OrZero(q.Unacknowledged), s.UnsafeToRead(q)})
+		}
+	}
+	slices.SortFunc(all, func(a, b FailedQueue) int { return strings.Compare(a.Queue, b.Queue) })
+	return all
+}
+
 // MissingFailedQueues returns the failed queues that should exist but do not. Each queue that gets
 // retries from the ladder should have a failed queue.
 func (s *Snapshot) MissingFailedQueues(l *ladder.Ladder) []string {
