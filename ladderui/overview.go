@@ -56,10 +56,13 @@ func (h *handler) showOverview(r *request) (any, error) {
 	}
 	page := overviewPage{dashboard: h.newDashboard(r, report, waitForExtras, ""), Findings: findings.forOverview(maxOverviewFindings)}
 	page.Tabs, page.NoManagementAPI, page.APIUnreachable = page.Period.tabs("./"), report.FailedQueues == nil, hasFinding(report, ops.ManagementUnreachable)
-	page.Healthy = len(findings.Findings) == 0 && report.Stranded == "" && page.IsHealthy()
+	page.Healthy = len(findings.Findings) == 0 && report.Stranded == "" && page.IsHealthy() && !page.HasRetries
 	r.write("overview", page)
 	why := h.newReasonsSection(r, report, page.dashboard, h.queues(report, r.mayChange))
-	why.Unseen = report.Unseen
+	why.Unseen = slices.Clone(report.Unseen)
+	if h.Timers == nil {
+		why.Unseen = append(why.Unseen, "timers, because this page has no database")
+	}
 	return why, nil
 }
 

@@ -68,6 +68,9 @@ func TestWaitingMessagesAndFindings(t *testing.T) {
 	page := s.open("", true)
 	page.sees("No problems found.", "Failed\n0\n", "Delayed\n0\n")
 	require.NoError(t, s.publisher.PublishDelayed(testwait.Context(t), destination, 6*time.Minute, amqp.Publishing{}))
+	page.sees("Failing handlers can't be seen here.", "Could not check: timers")
+	_, reloaded := s.ask(http.MethodGet, "", nil)
+	require.Contains(t, reloaded, "No problems found in the parts that could be checked.")
 	s.fail("broken", "a")
 	s.publish("nowhere", "b")
 	page.sees("1 failed and 1 parked.", "Failed\n1\nParked\n1\n", "Delayed\n1\nincluding retries; all due by") // by the script

@@ -74,8 +74,6 @@ func (c *inspectCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 // maxQueueProblems limits the paragraphs of "inspect" about queues that stand still or lag.
 const maxQueueProblems = 10
 
-var strandedVerdict = cell{text: "No problems were found in this ladder, but messages are stranded in another.", style: warn}
-
 // printVerdict prints what is wrong, or that all is well.
 func printVerdict(out io.Writer, l *ladder.Ladder, r inspection) {
 	printHeadline(out, r.Report)
@@ -95,19 +93,21 @@ func printVerdict(out io.Writer, l *ladder.Ladder, r inspection) {
 		printParagraph(out, cell{text: "TIMERS", style: styleOf(p.Severity)}, p.Problem, p.Remedy)
 	}
 	printProblems(out, r.Findings[firstWarning:], unseen)
-	if len(r.Findings)+len(queues)+len(timers)+len(unseen) == 0 {
-		verdict := cell{text: "All is well.", style: good}
-		if r.Stranded != "" {
-			verdict = strandedVerdict
-		}
-		fmt.Fprintln(out)
-		printWrapped(out, "", "", verdict)
+	notes := slices.Concat(totals.Unbound, r.Notes)
+	if r.journal != nil && r.Waiting > 0 { // "inspect" reads only the journal's latest notes
+		notes = append(notes, commandline.Complete("`ladder status` shows whether the waiting messages are retries of failing handlers.", l))
 	}
-	if r.Timers != nil && len(timers)+len(r.Timers.unseen()) == 0 {
+	if len(r.Findings)+len(queues)+len(timers) == 0 {
+		fmt.Fprintln(out)
+		printWrapped(out, "", "", r.verdict(totals, len(notes) > 0))
+	}
+	if r.Timers == nil {
+		fmt.Fprintln(out, "\n"+timersUnchecked)
+	} else if len(timers)+len(r.Timers.unseen()) == 0 {
 		fmt.Fprintln(out, "\nTimers and schedules were checked too, and have no problems.")
 	}
 	printNotes(out, totals.Busy[:min(len(totals.Busy), maxQueueProblems)])
-	printNotes(out, r.Notes)
+	printNotes(out, notes)
 }
 
 func printNotes(out io.Writer, notes []string) {

@@ -27,6 +27,10 @@ func TestInspectChecksTimers(t *testing.T) {
 	do("declare")
 	assert.NotContains(t, do("inspect", "-o", "json"), `"timers"`)
 	assert.NotContains(t, do("inspect"), "Timers and schedules were checked")
+	for _, name := range []string{"inspect", "status"} {
+		assert.Contains(t, do(name), "Timers were not checked, because LADDER_DATABASE is not set.")
+		assert.NotContains(t, do(name, "--database", s.url), "Timers were not checked")
+	}
 	assert.Regexp(t, `All is well\.\s+Timers and schedules were checked`, do("inspect", "--database", s.url))
 
 	s.leaving("reminders", "a", never, 1)

@@ -122,3 +122,30 @@ func (r *inspection) timerProblems() []ops.Finding {
 	}
 	return all
 }
+
+const (
+	failuresUnseen  = "failing handlers can't be seen. Read the consumers' log, or set Journal: true in their ladder.Config."
+	timersUnchecked = "Timers were not checked, because LADDER_DATABASE is not set."
+)
+
+// verdict sums up an inspection that has found no problem. It says "All is well" only if nothing
+// was left unchecked or needs a remark. Most ladders have no timers, so those get only a footer.
+func (r *inspection) verdict(totals *overview.Overview, hasRemarks bool) cell {
+	switch {
+	case r.Stranded != "":
+		return cell{text: "No problems were found in this ladder, but messages are stranded in another.", style: warn}
+	case len(totals.Unbound) > 0:
+		return cell{text: "No problems were found in the ladder, but an unbound queue has messages.", style: warn}
+	case totals.HidesFailures:
+		return cell{text: "No problems were found, but " + failuresUnseen}
+	case len(r.allUnseen()) > 0:
+		return cell{text: "No problems were found in the parts that could be checked."}
+	case totals.HasRetries:
+		return cell{text: "Some messages wait for a retry. No other problems were found."}
+	case hasRemarks || len(totals.Busy) > 0:
+		return cell{text: "No problems were found."}
+	case totals.OnlyQueue != "":
+		return cell{text: "All is well with " + totals.OnlyQueue + ".", style: good}
+	}
+	return cell{text: "All is well.", style: good}
+}

@@ -47,7 +47,11 @@ func (r *inspection) queueProblems(o *overview.Overview) (all []ops.Finding) {
 }
 
 func describeTrouble(q overview.Queue, hasJournal bool, now time.Time) ops.Finding {
-	f := ops.Finding{Severity: ops.Warning, Code: ops.Code(q.Trouble()), Object: "queue " + q.Queue, Remedy: "To clear the backlog faster, add consumers, or raise their Concurrency or RateLimit."}
+	f := ops.Finding{Severity: ops.Warning, Code: ops.Code(q.Trouble()), Object: "queue " + q.Queue}
+	f.Remedy = "To clear the backlog faster, add consumers, or raise their Concurrency or RateLimit."
+	if !hasJournal || q.Retrying > 0 {
+		f.Remedy = "Read the log of its consumers, because their handlers may be failing. If they succeed, raise Concurrency, RateLimit or the number of consumers."
+	}
 	switch backlog := humanize.Optional(q.Ready); q.Trouble() {
 	case overview.HoldingBack:
 		f.Problem = fmt.Sprintf("has been holding back since %s. Next probe: %s. Last error: %s", formatShortTime(q.Hold.Since), describeProbe(*q.Hold, now).text, cmp.Or(q.Hold.LastError, q.Hold.Reason))

@@ -119,9 +119,10 @@ func (s *status) addUnreadFailures() {
 	s.addUnreadQueues("which failed queue belongs to %s. Only the total counts those in --failed-queues", func(q ops.ConsumerQueue) bool { return missing[ladder.FailedQueue(q.Queue)] })
 }
 
-// notes describes stopped and stranded messages, and a past restart. None changes the exit code.
+// notes describes unbound queues, stopped and stranded messages, and a past restart. None changes
+// the exit code.
 func (s *status) notes() []string {
-	notes := overview.StoppedNotes(s.ladder, s.Report)
+	notes := slices.Concat(s.totals.Unbound, overview.StoppedNotes(s.ladder, s.Report))
 	if s.Stranded != "" {
 		notes = append(notes, s.Stranded)
 	}

@@ -57,6 +57,9 @@ func newStatusJSON(s *status) statusJSON {
 		Problems: append([]ops.Finding{}, s.problems...), Unseen: append([]string{}, s.allUnseen()...), Reasons: []reasonJSON{}, Entry: s.exchange(),
 		Stopped: s.Stopped, Notes: s.notes(),
 	}
+	if s.totals.HidesFailures {
+		shown.Unseen = append(shown.Unseen, failuresUnseen)
+	}
 	for _, q := range s.totals.Queues {
 		row := queueJSON{ConsumerQueue: q.ConsumerQueue, State: q.State().Name, DrainedAt: q.DrainedAt(), Failed: q.Failed, Hold: q.Hold, HeldKeys: q.Keys, BusyKeys: q.Busy}
 		if q.Stats != nil {

@@ -81,21 +81,10 @@ func (s *status) printRows(out io.Writer, rows statusRows, isBrief bool) error {
 			printWrapped(out, "", "  ", cut(text))
 		}
 	}
-	unseen := strings.Join(s.allUnseen(), "; ")
-	switch {
-	case len(s.merged) > 0:
-	case s.Stranded != "":
-		printWrapped(out, "", "", strandedVerdict)
-	case unseen != "":
-		printWrapped(out, "", "", cell{text: "No problems were found in the parts that could be checked."})
-	case slices.ContainsFunc(s.totals.Queues, func(q overview.Queue) bool { return q.Retrying > 0 }):
-		printWrapped(out, "", "", cell{text: "Some messages wait for a retry. No other problems were found."})
-	case len(s.totals.Busy) > 0:
-		printWrapped(out, "", "", cell{text: "No problems were found."})
-	default:
-		printWrapped(out, "", "", cell{text: "All is well.", style: good})
+	if len(s.merged) == 0 {
+		printWrapped(out, "", "", s.verdict(s.totals, len(s.notes()) > 0))
 	}
-	if unseen != "" {
+	if unseen := strings.Join(s.allUnseen(), "; "); unseen != "" {
 		printWrapped(out, "", "  ", cell{text: "? ", style: warn}, cut("Not seen: "+unseen))
 	}
 	for _, note := range s.notes() {
@@ -192,7 +181,10 @@ func (s *status) hints(rows statusRows) (hints []string) {
 		hints = append(hints, "Failed messages were read at "+formatShortTime(s.groups.readAt)+".")
 	}
 	if s.journal == nil && s.Journal == nil && len(s.totals.Queues) > 0 {
-		hints = append(hints, "Retries, holds and the backlogs of keys need the journal.")
+		hints = append(hints, "Failing handlers, holds and busy keys need the journal.")
+	}
+	if s.Timers == nil {
+		hints = append(hints, timersUnchecked)
 	}
 	if next := s.nextCommands(); len(next) > 0 {
 		hints = append(hints, "See "+strings.Join(next, " and ")+".")

@@ -231,7 +231,7 @@ func TestStatusNamesWhatItHasNotRead(t *testing.T) {
 	s.Uncounted = []string{"silent"}
 	groups := readGroups(t.Context(), nil, s.Report, s.FailedQueues) // reading would panic
 	shown := newStatusJSON(newStatus(s.ladder, s.inspection, groups, ""))
-	assert.Equal(t, []string{"the reasons of the messages in large, replayed, limited, silent"}, shown.Unseen)
+	assert.Equal(t, []string{"the reasons of the messages in large, replayed, limited, silent", failuresUnseen}, shown.Unseen)
 	assert.True(t, hasFinding(shown.Problems, "ladder-slow"))
 
 	s.Destinations = []ops.Destination{{Destination: "ladder-retry.hooks-000", Target: "hooks-000"}}

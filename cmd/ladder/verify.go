@@ -16,6 +16,7 @@ type verifyCommand struct {
 func (verifyCommand) Help() string {
 	return `Exits with 0 if there are no findings. Otherwise it prints them and exits with 1. It also prints notes about risks, and the checks
 that it skipped, for example because it has no management API. Notes and skipped checks do not change the exit code.
+It does not check consumers, their backlogs or timers. "ladder status" does.
 
 Examples:
   ladder verify --destinations billing

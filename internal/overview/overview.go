@@ -21,6 +21,10 @@ type Overview struct {
 	Queues    []Queue // those that need attention come first
 	HeldKeys  int
 	Busy      []string // a sentence for each queue with busy customer keys, which are not a problem
+	Unbound   []string // a sentence for each queue that is not bound, but has messages or failed ones
+	// HasRetries is true if the journal shows a waiting retry. HidesFailures is true if there is no
+	// journal, and messages wait that could be retries or held back.
+	HasRetries, HidesFailures bool
 	// Delayed counts the waiting messages that are not retries. It is an estimate, because the
 	// journal is some seconds behind the broker. Without a journal, it includes the retries.
 	Delayed int64
@@ -45,6 +49,11 @@ func New(report *ops.Report, d *Journal, stats map[string]ops.Backlog, onlyQueue
 		if q.Busy.Waiting > 0 {
 			o.Busy = append(o.Busy, DescribeBusyKeys(q.Queue, q.Busy, MaxNamedKeys))
 		}
+		if q.Unbound && length(q.ConsumerQueue)+optional.OrZero(q.Failed) > 0 {
+			o.Unbound = append(o.Unbound, q.Queue+" is not bound to the ladder, but has "+humanize.Count(int(length(q.ConsumerQueue)), "message")+
+				", and "+humanize.Optional(q.Failed)+" in its failed queue.")
+		}
+		o.HasRetries = o.HasRetries || q.Retrying > 0
 		o.SomeUncounted = o.SomeUncounted || q.Ready == nil
 		if q.Stats != nil {
 			o.Growth, o.HasStats = o.Growth+q.Stats.Growth, true
@@ -53,6 +62,8 @@ func New(report *ops.Report, d *Journal, stats map[string]ops.Backlog, onlyQueue
 	if report.Queues != nil {
 		o.Ready = &ready
 	}
+	mayHaveHandlers := len(o.Queues) > 0 || report.Queues == nil
+	o.HidesFailures = d == nil && report.Journal == nil && mayHaveHandlers && report.Waiting+ready > 0
 	o.Delayed = report.Waiting
 	if d != nil {
 		o.Delayed = max(report.Stuck, report.Waiting-int64(d.Retrying-d.Overdue))
@@ -86,7 +97,7 @@ func (o *Overview) Undecided() string {
 
 // IsHealthy reports whether nothing needs attention, apart from the report's findings.
 func (o *Overview) IsHealthy() bool {
-	return len(o.Troubled())+o.HeldKeys == 0 && o.Waiting.StuckWarning == "" && optional.OrZero(o.Failed)+optional.OrZero(o.Parked) == 0
+	return len(o.Troubled())+len(o.Unbound)+o.HeldKeys == 0 && o.Waiting.StuckWarning == "" && optional.OrZero(o.Failed)+optional.OrZero(o.Parked) == 0
 }
 
 // Trend describes whether the total of ready messages is rising or falling.
