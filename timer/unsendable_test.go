@@ -153,7 +153,7 @@ func TestRelayGivesUpOnTimersThatAreTooLarge(t *testing.T) {
 	}
 	unsendable := func() []timer.Entry { return s.list("mail", timer.ListOptions{Unsendable: true}) }
 	require.Eventually(t, func() bool { return len(unsendable()) == 3 }, testwait.Limit, 10*time.Millisecond)
-	require.Contains(t, logged.WaitFor(t, "unsendable"), "level=ERROR")
+	require.Contains(t, logged.WaitFor(t, "a timer is unsendable"), "level=ERROR")
 	observer := s.measured()
 	require.EqualValues(t, 3, observer.unsendable.Load())
 	require.Less(t, observer.lastOverdue(), 30*time.Minute)

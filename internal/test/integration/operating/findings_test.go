@@ -407,4 +407,9 @@ func TestFaultInspectAlarms(t *testing.T) {
 	assert.ErrorContains(t, s.filtered(omitStatistics).operator.Verify(testwait.Context(t), ops.Error), "disk alarm")
 	end()
 	s.healthy()
+
+	end = fixture.MemoryAlarm(t, broker)
+	assert.Equal(t, ops.Error, s.findsSaying(ops.BrokerAlarm, "", "Its memory alarm is on").Severity)
+	end()
+	s.healthy()
 }
