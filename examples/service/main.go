@@ -12,6 +12,7 @@ import (
 	"log"
 	"net/http"
 	"os"
+	"strings"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -31,6 +32,8 @@ func (s shop) place(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 	}
 }
+
+// These handlers only log, so a duplicate does no harm. For real work, see middleware.Deduplicate.
 
 func (s shop) ship(ctx context.Context, o order, d *ladder.Delivery) error {
 	log.Printf("order %d is shipped", o.Number)
@@ -53,12 +56,12 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, url, address string) error {
-	l, err := ladder.New(ladder.Config{Journal: true})
+func run(ctx context.Context, urls, address string) error {
+	l, err := ladder.New(ladder.Config{Journal: true}) // lets `ladder status` show failing handlers
 	if err != nil {
 		return err
 	}
-	rabbit := &ladder.Connection{URLs: []string{url}}
+	rabbit := &ladder.Connection{URLs: strings.Split(urls, ",")} // all nodes of a cluster
 	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
 	if err != nil {
 		return err
@@ -68,8 +71,11 @@ func run(ctx context.Context, url, address string) error {
 	handlers := ladder.Mux{"order.placed": ladder.JSON(s.ship), "order.cancelled": ladder.JSON(refund)}
 	config := ladder.ConsumerConfig{Connection: rabbit, Queue: "orders", Destinations: handlers.Destinations()}
 	// docs: end
+	config.HandlerTimeout = time.Minute
 	orders, ordersErr := ladder.NewConsumer(l, config)
-	mailer, mailerErr := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rabbit, Queue: "mailer", Destinations: []string{"order.review"}})
+	mailer, mailerErr := ladder.NewConsumer(l, ladder.ConsumerConfig{
+		Connection: rabbit, Queue: "mailer", Destinations: []string{"order.review"}, HandlerTimeout: time.Minute,
+	})
 	if err := errors.Join(ordersErr, mailerErr); err != nil {
 		return err
 	}
