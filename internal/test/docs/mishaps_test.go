@@ -1,0 +1,89 @@
+package docs
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// testsOfMishaps has the tests of each row in the table of docs/operations.md, in the same order.
+var testsOfMishaps = []string{
+	// Handlers fail, and there is no journal.
+	"TestFailingHandlersAreNotWell",
+	// Handlers fail, and there is a journal.
+	"TestFailingHandlersAreNotWell",
+	// A provider is down.
+	"TestStatusNamesMishaps TestFaultAlertsFireAndStaySilent",
+	// One customer is down.
+	"TestStatusNamesMishaps",
+	// Messages run out of attempts.
+	"TestStatusNamesMishaps TestFaultAlertsFireAndStaySilent",
+	// The consumers are gone.
+	"TestAQueueThatStandsStillIsNotWell TestAlertsOfBacklogs",
+	// Handlers hang.
+	"TestStatusShowsHangingHandlers TestHangingHandlerIsLoggedOnce TestAlertsOfBacklogs",
+	// The consumers are too slow.
+	"TestFaultStatusNamesSlowConsumers TestLateMessageIsLogged TestFaultAlertsFireAndStaySilent",
+	// A queue stays paused.
+	"TestStatusNamesMishaps TestAlertsOfBacklogs",
+	// A queue is unbound while it has messages.
+	"TestUnboundQueueIsShown TestAlertsOfBacklogs TestFaultAlertsFireAndStaySilent",
+	// A destination is misspelled.
+	"TestStatusSaysWhoFailsAndWhy TestFaultAlertsFireAndStaySilent",
+	// Your exchange is deleted.
+	"TestStatusNamesMishaps TestExchangeDeletedAndDeclaredAgain TestFaultAlertsFireAndStaySilent",
+	// A queue is full, and rejects messages.
+	"TestStatusNamesMishaps TestFaultInspectAFullQueue TestAlertsOfEntries TestFaultAlertsFireAndStaySilent",
+	// Stopped messages are forgotten.
+	"TestStoppedMessagesAreNotWell TestAlertsOfStoppedMessages",
+	// A TTL policy matches the ladder.
+	"TestStatusNamesMishaps TestTTLPolicyIsLoggedAndShown",
+	// One of the ladder's queues is deleted.
+	"TestStatusNamesMishaps TestOnlyAMessageDeclaresADeletedLevelAgain TestFaultAlertsFireAndStaySilent",
+	// One of the ladder's queues is purged.
+	"TestStatusCannotSeeAPurge",
+	// The broker comes back empty.
+	"TestEmptyBrokerShowsOnlyInTheLog TestPublisherLogsThatTheBrokerHasLostTheLadder TestConsumerLogsThatTheBrokerHasLostItsQueue",
+	// The broker is down, or refuses the password.
+	"TestStatusAndLogSayWhyConnectingFails",
+	// The broker has restarted.
+	"TestFaultInspectAfterARestart TestLogNamesTheNodeButNoPassword",
+	// One node of a cluster is down.
+	"TestFaultInspectACluster TestADeadNodeIsPrintedOnce",
+	// The broker lacks memory or disk space.
+	"TestFaultInspectAlarms TestFaultMemoryAlarm",
+	// The management API is unreachable.
+	"TestStatusNamesAnUnreachableAPI TestFaultSilentAPIIsNotBlamedOnADistantBroker",
+	// No relay runs.
+	"TestStatusNamesMishaps TestInspectChecksTimers TestFaultAlertsFireAndStaySilent",
+	// The broker refuses a timer for good.
+	"TestStatusNamesMishaps TestFaultAlertsFireAndStaySilent",
+	// A schedule stays paused.
+	"TestStatusNamesMishaps TestFaultAlertsFireAndStaySilent",
+}
+
+func TestMishapsHaveTestsAndQuoteTheProduct(t *testing.T) {
+	t.Parallel()
+	var product, tests strings.Builder
+	for name, source := range files(t, ".go") {
+		if strings.HasSuffix(name, "_test.go") {
+			tests.WriteString(source)
+		} else {
+			product.WriteString(source)
+		}
+	}
+	rows := regexp.MustCompile(`(?m)^\| .*`).FindAllString(read(t, "docs/operations.md"), -1)[1:]
+	require.Len(t, rows, len(testsOfMishaps))
+	quotes := regexp.MustCompile("`(.+?)`")
+	for i, row := range rows {
+		for _, quote := range quotes.FindAllStringSubmatch(row, -1) {
+			assert.Positive(t, strings.Count(product.String(), quote[1]), "the product never says %s", quote[0])
+		}
+		for name := range strings.FieldsSeq(testsOfMishaps[i]) {
+			assert.Positive(t, strings.Count(tests.String(), "\nfunc "+name+"("), "there is no %s", name)
+		}
+	}
+}
