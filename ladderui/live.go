@@ -69,7 +69,7 @@ func watchedCounts(report *ops.Report) []watchedCount {
 	}
 	return []watchedCount{
 		{"stuck", "Messages are stuck.", min(report.Stuck, 1)},
-		{"silent", "Queues have stopped answering.", int64(len(report.Uncounted))},
+		{"silent", "Some queues could not be counted.", int64(len(report.Uncounted))},
 		{"failed", "More messages have failed.", failed},
 		{"parked", "More messages are parked.", optional.OrZero(report.Parking.Ready)},
 		{"paused", "A queue was paused.", paused},

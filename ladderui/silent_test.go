@@ -75,7 +75,7 @@ func TestFaultSilentAPIIsNotBlamedOnADistantBroker(t *testing.T) {
 			require.NoError(t, err)
 			t.Cleanup(operator.Close)
 			s.serve(operator, nil)
-			blame := regexp.MustCompile(`not answered in time|do not answer|no leader|is down`)
+			blame := regexp.MustCompile(`not answered in time|not answer\b|stopped answering|no leader|is down`)
 			var page string
 			require.True(t, testwait.Poll(stepLimit, func() bool { // on a busy machine, the broker can really be too slow
 				_, page = s.ask(http.MethodGet, "", nil)
