@@ -46,7 +46,7 @@ type Config struct {
 	SetupTimeout time.Duration
 	// AfterSetUp is called whenever a Setup has succeeded and left nothing out. It must not block.
 	AfterSetUp func(Setup)
-	// Declared has the flags of [Session.Declared] by name. Several sessions can share the map.
+	// Declared is the result of [Session.Declared]. Several sessions can share the set.
 	Declared *sync.Map
 	// Quota, if not nil, limits the channels of publishers. Several sessions can share a Quota.
 	Quota *Quota

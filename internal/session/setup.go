@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -170,11 +170,8 @@ func (s *Session) PipelineSetup(ctx context.Context, requests ...Request) error 
 	return nil
 }
 
-// Declared returns a flag that outlasts the session, in which a Setup records that its queues exist.
-func (s *Session) Declared(name string) *atomic.Bool {
-	flag, _ := s.config.Declared.LoadOrStore(name, new(atomic.Bool))
-	return flag.(*atomic.Bool) //nolint:forcetypeassert // nothing else is stored
-}
+// Declared returns a set that outlasts the session. A Setup adds its name when its queues exist.
+func (s *Session) Declared() *sync.Map { return s.config.Declared }
 
 // SetUpErr returns the error of a setup's latest run, or nil if the run has not finished.
 func (s *Session) SetUpErr(setup Setup) error {
