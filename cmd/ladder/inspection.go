@@ -124,7 +124,7 @@ func (r *inspection) timerProblems() []ops.Finding {
 }
 
 const (
-	failuresUnseen  = "failing handlers can't be seen. Read the consumers' log, or set Journal: true in their ladder.Config."
+	failuresUnseen  = "Failing handlers can't be seen without the journal (Journal: true in ladder.Config), so read the consumers' log."
 	timersUnchecked = "Timers were not checked, because LADDER_DATABASE is not set."
 )
 
@@ -137,7 +137,7 @@ func (r *inspection) verdict(totals *overview.Overview, hasRemarks bool) cell {
 	case len(totals.Unbound) > 0:
 		return cell{text: "No problems were found in the ladder, but an unbound queue has messages.", style: warn}
 	case totals.HidesFailures:
-		return cell{text: "No problems were found, but " + failuresUnseen}
+		return cell{text: "No problems were found in the parts that could be checked. " + failuresUnseen}
 	case len(r.allUnseen()) > 0:
 		return cell{text: "No problems were found in the parts that could be checked."}
 	case totals.HasRetries:

@@ -36,7 +36,7 @@ func withMailer(t *testing.T, hasJournal bool, result error) (s journalFixture, 
 
 func TestFailingHandlersAreNotWell(t *testing.T) {
 	t.Parallel()
-	for want, hasJournal := range map[string]bool{"failing handlers can't be seen": false, "Some messages wait for a retry": true} {
+	for want, hasJournal := range map[string]bool{"Failing handlers can't be seen": false, "Some messages wait for a retry": true} {
 		t.Run(want, func(t *testing.T) {
 			t.Parallel()
 			s, log, _ := withMailer(t, hasJournal, assert.AnError)
@@ -51,7 +51,7 @@ func TestFailingHandlersAreNotWell(t *testing.T) {
 				assert.NotContains(t, r.out, "All is well")
 				assert.Equal(t, !hasJournal, strings.Contains(r.out, "Journal: true"))
 			}
-			assert.Equal(t, !hasJournal, strings.Contains(s.do("status -o json").out, "failing handlers"))
+			assert.Equal(t, !hasJournal, strings.Contains(s.do("status -o json").out, "Failing handlers"))
 			eventually(t, func() bool { return strings.Contains(log.String(), "handler failed") })
 			assert.Empty(t, s.do("verify").out)
 		})
@@ -68,7 +68,7 @@ func TestUnboundQueueIsShown(t *testing.T) {
 	s.awaitOutput("inspect", "but an unbound queue has messages")
 
 	require.NoError(t, channel(t, s.address).Publish("", "mailer", false, false, amqp.Publishing{}))
-	s.awaitOutput("status", "mailer is not bound to the ladder, but has 1 message, and 1 in its failed queue.", "mailer stands still", " 1 failed,")
+	s.awaitOutput("status", "mailer is not bound to the ladder, but has 1 message, and 1 in its failed queue.", "mailer stands still", "? Failing handlers", " 1 failed,")
 	assert.Regexp(t, `(?m)^mailer\S* .*\b1\b`, s.do("failed list").out)
 	assert.Empty(t, s.do("verify").out, "a deployment may retire a queue")
 	s.do("pause mailer")

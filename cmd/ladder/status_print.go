@@ -83,6 +83,8 @@ func (s *status) printRows(out io.Writer, rows statusRows, isBrief bool) error {
 	}
 	if len(s.merged) == 0 {
 		printWrapped(out, "", "", s.verdict(s.totals, len(s.notes()) > 0))
+	} else if s.totals.HidesFailures {
+		printWrapped(out, "", "  ", cell{text: "? ", style: warn}, cell{text: failuresUnseen})
 	}
 	if unseen := strings.Join(s.allUnseen(), "; "); unseen != "" {
 		printWrapped(out, "", "  ", cell{text: "? ", style: warn}, cut("Not seen: "+unseen))
@@ -180,8 +182,8 @@ func (s *status) hints(rows statusRows) (hints []string) {
 	if len(failed) > 0 && s.Taken.After(s.groups.readAt) {
 		hints = append(hints, "Failed messages were read at "+formatShortTime(s.groups.readAt)+".")
 	}
-	if s.journal == nil && s.Journal == nil && len(s.totals.Queues) > 0 {
-		hints = append(hints, "Failing handlers, holds and busy keys need the journal.")
+	if s.journal == nil && s.Journal == nil && len(s.totals.Queues) > 0 && !s.totals.HidesFailures {
+		hints = append(hints, "Retries, holds and the backlogs of keys need the journal.")
 	}
 	if s.Timers == nil {
 		hints = append(hints, timersUnchecked)

@@ -42,7 +42,7 @@ type limiter struct {
 	next slog.Handler
 
 	mu     sync.Mutex
-	lines  int // those above firstLines are not logged or counted in the log yet
+	lines  int // in this interval; all after firstLines are withheld
 	latest slog.Record
 	timer  *time.Timer // runs while lines is not 0
 }

@@ -51,7 +51,7 @@ func New(report *ops.Report, d *Journal, stats map[string]ops.Backlog, onlyQueue
 		}
 		if q.Unbound && length(q.ConsumerQueue)+optional.OrZero(q.Failed) > 0 {
 			o.Unbound = append(o.Unbound, q.Queue+" is not bound to the ladder, but has "+humanize.Count(int(length(q.ConsumerQueue)), "message")+
-				", and "+humanize.Optional(q.Failed)+" in its failed queue.")
+				", and "+humanize.Optional(q.Failed)+" in its failed queue. Bind it again, or empty and delete it.")
 		}
 		o.HasRetries = o.HasRetries || q.Retrying > 0
 		o.SomeUncounted = o.SomeUncounted || q.Ready == nil
