@@ -52,7 +52,7 @@ func (c *Consumer) examine(ctx context.Context, on *session.Session) (info decla
 		c.binder.ForgetRefusal()
 		if !c.examiner.IsForeign() {
 			if c.expectsQueue.Load() && c.binder.IsQueueMissing(ctx, on) && c.expectsQueue.Swap(false) {
-				on.Log(slog.LevelError, "ladder: queue is gone with its messages, and is declared again without its bindings to your own exchanges, "+
+				on.Log(ctx, slog.LevelError, "ladder: queue is gone with its messages, and is declared again without its bindings to your own exchanges, "+
 					"which you must restore; "+lossCauses, "queue", c.config.Queue)
 			}
 			err = c.binder.IsolateIfNew(ctx, on, c.config.QueueArguments)

@@ -58,6 +58,7 @@ func (l *limiter) allow(line slog.Record) bool {
 	return l.lines <= firstLines
 }
 
+//nolint:contextcheck,nolintlint // the count stands for many lines, whose contexts have ended
 func (l *limiter) endInterval(isLast bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -72,7 +72,7 @@ func (s *Session) start(ctx context.Context, generation uint64, logger *slog.Log
 	// The channels are buffered because amqp091-go blocks until its errors are received.
 	closed := s.conn.NotifyClose(make(chan *amqp.Error, 1))
 	blockings := s.conn.NotifyBlocked(make(chan amqp.Blocking, 1))
-	go s.watch(closed, blockings, events)
+	go s.watch(ctx, closed, blockings, events)
 	s.renewing.Go(func() { s.renewTokens(ctx) })
 	return s
 }
@@ -86,7 +86,7 @@ func closeReason(err *amqp.Error) error {
 
 var errConnectionClosed = errors.New("connection closed")
 
-func (s *Session) watch(closed <-chan *amqp.Error, blockings <-chan amqp.Blocking, events Events) {
+func (s *Session) watch(ctx context.Context, closed <-chan *amqp.Error, blockings <-chan amqp.Blocking, events Events) {
 	for {
 		select {
 		case err := <-closed:
@@ -99,9 +99,9 @@ func (s *Session) watch(closed <-chan *amqp.Error, blockings <-chan amqp.Blockin
 			}
 			s.setBlocked(b)
 			if b.Active {
-				s.Log(slog.LevelWarn, "ladder: an alarm of the broker blocks publishes and retries; free its memory or disk", "reason", b.Reason)
+				s.Log(ctx, slog.LevelWarn, "ladder: an alarm of the broker blocks publishes and retries; free its memory or disk", "reason", b.Reason)
 			} else {
-				s.Log(slog.LevelInfo, "ladder: the broker's alarm has ended")
+				s.Log(ctx, slog.LevelInfo, "ladder: the broker's alarm has ended")
 			}
 			events.notifyBlocking(s.Generation, b)
 		}
@@ -241,8 +241,8 @@ func (s *Session) Version() string {
 }
 
 // Log writes a line that names the connection.
-func (s *Session) Log(level slog.Level, message string, attributes ...any) {
-	safe.Logger(s.logger).Log(context.Background(), level, message, s.LogAttributes(attributes...)...)
+func (s *Session) Log(ctx context.Context, level slog.Level, message string, attributes ...any) {
+	safe.Logger(s.logger).Log(ctx, level, message, s.LogAttributes(attributes...)...)
 }
 
 // VHost returns the name of the virtual host.
