@@ -50,7 +50,7 @@ func describeTrouble(q overview.Queue, hasJournal bool, now time.Time) ops.Findi
 	f := ops.Finding{Severity: ops.Warning, Code: ops.Code(q.Trouble()), Object: "queue " + q.Queue}
 	f.Remedy = "To clear the backlog faster, add consumers, or raise their Concurrency or RateLimit."
 	if !hasJournal || q.Retrying > 0 {
-		f.Remedy = "Read the log of its consumers, because their handlers may be failing. If they succeed, raise Concurrency, RateLimit or the number of consumers."
+		f.Remedy = "Read the log of its consumers, because their handlers may be failing or hanging. If they succeed, raise Concurrency, RateLimit or the number of consumers."
 	}
 	switch backlog := humanize.Optional(q.Ready); q.Trouble() {
 	case overview.HoldingBack:

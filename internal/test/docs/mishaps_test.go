@@ -21,7 +21,7 @@ var testsOfMishaps = []string{
 	"TestStatusNamesMishaps",
 	// Messages run out of attempts.
 	"TestStatusNamesMishaps TestFaultAlertsFireAndStaySilent",
-	// The consumers are gone.
+	// The consumers are gone, or keep crashing.
 	"TestAQueueThatStandsStillIsNotWell TestAlertsOfBacklogs",
 	// Handlers hang.
 	"TestStatusShowsHangingHandlers TestHangingHandlerIsLoggedOnce TestAlertsOfBacklogs",
