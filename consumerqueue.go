@@ -50,15 +50,17 @@ func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.Qu
 func (c *Consumer) examine(ctx context.Context, on *session.Session) (info declare.QueueInfo, err error) {
 	if !c.config.Passive {
 		c.binder.ForgetRefusal()
-		if !c.examiner.IsForeign() {
-			if c.expectsQueue.Load() && c.binder.IsQueueMissing(ctx, on) && c.expectsQueue.Swap(false) {
-				on.Log(ctx, slog.LevelError, "ladder: queue is gone with its messages, and is declared again without its bindings to your own exchanges, "+
-					"which you must restore; "+lossCauses, "queue", c.config.Queue)
-			}
+		mayCreate := !c.examiner.IsForeign() && !c.expectsQueue.Load() // creating it would hide a loss
+		if mayCreate {
 			err = c.binder.IsolateIfNew(ctx, on, c.config.QueueArguments)
 		}
 		if err == nil {
-			info, err = c.examiner.Examine(ctx, on)
+			info, err = c.examiner.Examine(ctx, on, mayCreate)
+		}
+		if errors.Is(err, declare.ErrQueueGone) && !c.examiner.IsForeign() && c.expectsQueue.Swap(false) {
+			on.Log(ctx, slog.LevelError, "ladder: queue is gone with its messages, and is declared again without its bindings to your own exchanges, "+
+				"which you must restore; "+lossCauses, "queue", c.config.Queue)
+			return c.examine(ctx, on)
 		}
 	}
 	if err == nil && info.Arguments == nil {

@@ -125,7 +125,7 @@ func (b *Binder) IsolateIfNew(ctx context.Context, on *session.Session, argument
 		}
 		// If the entry queue exists, the consumer's queue has existed before, and an operator may
 		// have turned its isolation off on purpose.
-		if b.IsQueueMissing(ctx, on) && errors.Is(b.CheckEntryExists(ctx, on), session.ErrMissing) {
+		if b.isQueueMissing(ctx, on) && errors.Is(b.CheckEntryExists(ctx, on), session.ErrMissing) {
 			err = b.names.Isolated().Set(ctx, on)
 		}
 	}
@@ -141,8 +141,7 @@ func RejectsWhenFull(arguments map[string]any) bool {
 	return strings.HasPrefix(overflow, "reject-publish") && (arguments["x-max-length"] != nil || arguments["x-max-length-bytes"] != nil)
 }
 
-// IsQueueMissing reports whether the consumer's queue is known not to exist.
-func (b *Binder) IsQueueMissing(ctx context.Context, on *session.Session) bool {
+func (b *Binder) isQueueMissing(ctx context.Context, on *session.Session) bool {
 	return entry.CanLookFor(b.queue, on.VHost()) && errors.Is(session.Explain(on.Pipeline(ctx, declare.QueueExistsRequest(b.queue))), session.ErrMissing)
 }
 

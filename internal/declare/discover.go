@@ -168,12 +168,12 @@ func (e *Examiner) IsForeign() bool {
 	return e.foreign
 }
 
-// Examine returns the queue's properties, and declares the queue if it is missing. If another
-// application owns the missing queue, Examine returns QueueGoneError instead. A queue created here
-// would lack the owner's bindings, and the broker would refuse the owner's next declaration.
-func (e *Examiner) Examine(ctx context.Context, on *session.Session) (QueueInfo, error) {
+// Examine returns the queue's properties. It declares a missing queue if mayCreate is true, and
+// otherwise returns QueueGoneError. Never create another application's queue: it would lack the
+// owner's bindings, and the broker would refuse the owner's next declaration.
+func (e *Examiner) Examine(ctx context.Context, on *session.Session, mayCreate bool) (QueueInfo, error) {
 	e.mu.Lock()
-	foreign, undisclosed, g := e.foreign, e.undisclosed, guess{arguments: e.arguments}
+	undisclosed, g := e.undisclosed, guess{arguments: e.arguments}
 	if e.lastAccepted != nil {
 		g = *e.lastAccepted
 	}
@@ -181,7 +181,7 @@ func (e *Examiner) Examine(ctx context.Context, on *session.Session) (QueueInfo,
 	g.arguments = maps.Clone(g.arguments)
 
 	try := ensureQueue
-	if foreign {
+	if !mayCreate {
 		try = compareExisting
 	}
 	found, err := try(ctx, on, e.queue, g)

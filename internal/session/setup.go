@@ -170,7 +170,7 @@ func (s *Session) PipelineSetup(ctx context.Context, requests ...Request) error 
 	return nil
 }
 
-// Declared returns a set that outlasts the session. A Setup adds its name when its queues exist.
+// Declared returns the names of the setups whose queues have existed. The set outlasts the session.
 func (s *Session) Declared() *sync.Map { return s.config.Declared }
 
 // SetUpErr returns the error of a setup's latest run, or nil if the run has not finished.
