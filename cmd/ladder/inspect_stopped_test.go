@@ -35,7 +35,7 @@ func TestStoppedQueueInReportsAndRemoval(t *testing.T) {
 	}
 	do(0, "verify", "--no-warnings")
 	assert.Regexp(t, `"delayed": 0,.*"stopped": 2, "notes": .*stopped replay`, do(0, "status", "-o", "json"))
-	assert.NotContains(t, do(0, "alerts")+do(0, "dashboard"), ".stopped")
+	assert.Equal(t, 1, strings.Count(do(0, "alerts")+do(0, "dashboard"), ".stopped"), "only LadderStoppedNotEmpty counts them")
 
 	withoutAPI, err := ops.New(ops.Config{Ladder: l, Connection: fixture.Patient(address)})
 	require.NoError(t, err)
