@@ -138,6 +138,9 @@ func TestConsumerStartsInTwoDozenRoundTrips(t *testing.T) {
 			for _, start := range []string{"first", "second"} {
 				began, answers, refusals := time.Now(), 25, c.refusals
 				cost := startCost(t, l, url, c.config)
+				if c.config.RateLimit.Messages > 0 {
+					answers += 3 // once ready, it declares, joins and counts its roster, which can overtake startCost
+				}
 				if start == "second" {
 					answers += backgroundAnswers(began)
 				} else if !c.config.Passive {
