@@ -103,7 +103,7 @@ func (s *changingService) follow(block string, flags ...string) (out string) {
 		for i := range words {
 			words[i] = strings.Trim(words[i], "'")
 		}
-		if regexp.MustCompile(` (end|cancel|scan|stop|drop|move)\s`).MatchString(line) {
+		if regexp.MustCompile(` (end|cancel|scan|stop|drop|move|replay)\s`).MatchString(line) {
 			words = append(words, "--yes")
 		}
 		out = s.do(append(words, flags...)...).out

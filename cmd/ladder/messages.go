@@ -43,6 +43,7 @@ type replayFlags struct {
 	Rate   *float64 `help:"The most messages to send in a second, such as 50 or 0.5. By default, the command sends as fast as their queue has room." placeholder:"N"`
 	DryRun bool     `help:"Only count the messages, and check their queue. They stay where they are."`
 	noteFlag
+	ignoredYesFlag
 }
 
 // apply returns o with --rate and --dry-run applied, and the verb for the summary line.

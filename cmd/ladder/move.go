@@ -74,7 +74,10 @@ func (e notMovedError) Error() string {
 
 func (e notMovedError) Unwrap() error { return e.cause }
 
-type realignCommand struct{ noteFlag }
+type realignCommand struct {
+	noteFlag
+	ignoredYesFlag
+}
 
 func (realignCommand) Help() string {
 	return `A message waits in several queues, one after another. If the broker is down when it should change queues, it is late by up to the length

@@ -26,6 +26,7 @@ type publishCommand struct {
 	Slack       string            `help:"How much longer the message may wait to save hops: a percentage such as 1%, or a duration such as 5m."`
 	Declare     bool              `help:"Declare the ladder first, and connect it to --exchange. Adds only missing objects."`
 	Exchange    *string           `help:"Send the message to this exchange of yours, which routes it when it is due." placeholder:"NAME"`
+	ignoredYesFlag
 }
 
 func (publishCommand) Help() string {

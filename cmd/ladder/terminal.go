@@ -102,6 +102,12 @@ func startProgress(out io.Writer, verb string) (show func(done int), end func())
 	}, func() {}
 }
 
+// ignoredYesFlag adds --yes to a command that changes messages without a prompt, so that a script
+// can pass the flag to all commands that change messages.
+type ignoredYesFlag struct {
+	Yes bool `help:"Has no effect, because this command asks for no confirmation."`
+}
+
 // A confirmPrompt asks the user to confirm before a command deletes or moves messages.
 type confirmPrompt struct {
 	action    string                                // what the command is about to do

@@ -316,6 +316,7 @@ type timersResendCommand struct {
 	Destination string  `arg:"" help:"The destination of the timers."`
 	Prefix      *string `help:"Only timers whose keys begin with this." placeholder:"TEXT"`
 	noteFlag
+	ignoredYesFlag
 }
 
 func (timersResendCommand) Help() string {

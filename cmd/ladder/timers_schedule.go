@@ -21,6 +21,7 @@ type timersScheduleCommand struct {
 	File        *string `arg:"" optional:"" help:"A file with one JSON object on each line. Default: the standard input."`
 	IfAbsent    bool    `help:"Keep timers that wait or are unsendable, instead of replacing them."`
 	noteFlag
+	ignoredYesFlag
 }
 
 func (timersScheduleCommand) Help() string {
