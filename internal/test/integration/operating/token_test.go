@@ -2,10 +2,6 @@ package operating_test
 
 import (
 	"context"
-	"crypto/hmac"
-	"crypto/sha256"
-	"encoding/base64"
-	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"testing"
@@ -22,19 +18,10 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-const (
-	issuerKey = "an invented key, 32 bytes long.."
-	tokenLife = 16 * time.Second
-)
+const tokenLife = 16 * time.Second
 
 func signedToken(key string) string {
-	encode := base64.RawURLEncoding.EncodeToString
-	text := encode([]byte(`{"alg":"HS256","typ":"JWT","kid":"k"}`)) + "." + encode(fmt.Appendf(nil,
-		`{"sub":"shop","aud":["rabbitmq"],"exp":%d,"scope":["rabbitmq.configure:*/*","rabbitmq.write:*/*/*","rabbitmq.read:*/*/*"]}`,
-		time.Now().Add(tokenLife).Unix()))
-	mac := hmac.New(sha256.New, []byte(key))
-	mac.Write([]byte(text))
-	return text + "." + encode(mac.Sum(nil))
+	return fixture.SignedToken(key, "rabbitmq.configure:*/* rabbitmq.write:*/*/* rabbitmq.read:*/*/*", tokenLife)
 }
 
 // A tokenLogin is a Connection that logs in with tokens, and records its warnings.
@@ -51,7 +38,7 @@ func newTokenLogin(url string, passwords map[int64]func() string) *tokenLogin {
 	login.URLs = []string{url}
 	login.Logger = slog.New(slog.NewTextHandler(&login.warnings, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	login.SASL = func(context.Context) ([]amqp.Authentication, error) {
-		auth := &amqp.PlainAuth{Username: "shop", Password: signedToken(issuerKey)}
+		auth := &amqp.PlainAuth{Username: "shop", Password: signedToken(fixture.IssuerKey)}
 		if password := passwords[login.fetches.Add(1)]; password != nil {
 			auth.Password = password()
 		}
@@ -63,13 +50,7 @@ func newTokenLogin(url string, passwords map[int64]func() string) *tokenLogin {
 func TestFaultTokensAreRenewed(t *testing.T) { //nolint:tparallel // the alarm affects the whole broker
 	t.Parallel()
 	broker := brokertest.Private(t)
-	_, err := broker.Shell(fixture.Unhurried(t), "rabbitmq-plugins enable rabbitmq_auth_backend_oauth2")
-	require.NoError(t, err)
-	require.NoError(t, broker.Eval(testwait.Context(t), `A = rabbitmq_auth_backend_oauth2,
-		application:set_env(A, resource_server_id, <<"rabbitmq">>),
-		application:set_env(A, key_config, [{signing_keys, #{<<"k">> => {map, #{<<"kty">> => <<"oct">>, <<"alg">> => <<"HS256">>,
-			<<"k">> => <<"`+base64.RawURLEncoding.EncodeToString([]byte(issuerKey))+`">>}}}}]),
-		application:set_env(rabbit, auth_backends, [rabbit_auth_backend_internal, rabbit_auth_backend_oauth2]).`))
+	fixture.EnableOAuth(t, broker)
 	l, url := fixture.MustLadder(t, ladder.Config{Levels: 3, Journal: true}), broker.URL(broker.LastingVHost(t))
 
 	t.Run("a handler and an operation outlive two tokens", func(t *testing.T) {
