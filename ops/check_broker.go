@@ -11,6 +11,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
@@ -42,7 +43,7 @@ func (d *diagnosis) checkBroker() {
 	d.checkTopicBindingFlag()
 	for _, alarm := range d.snapshot.Broker.Alarms {
 		node, kind := alarm.Node, strings.TrimSuffix(alarm.Resource, " space")
-		d.add(Error, BrokerAlarm, "node "+node, "Its "+kind+" alarm is on. The whole cluster blocks publishers until it ends.", "Free "+kind+" on this node, or add more.")
+		d.add(Error, BrokerAlarm, "node "+node, "Its "+kind+" alarm is on. The whole cluster blocks publishers until it ends.", d.alarmRemedy(kind))
 	}
 	if d.snapshot.Broker.MessageSurvivedRestart && isRestartRecent(d.snapshot) {
 		d.add(Warning, BrokerRestarted, "broker "+d.snapshot.Broker.Version,
@@ -50,6 +51,18 @@ func (d *diagnosis) checkBroker() {
 				d.snapshot.Broker.Started.Format(commandline.WithOffset)),
 			"Run `ladder realign`. It brings them back on time.")
 	}
+}
+
+func (d *diagnosis) alarmRemedy(kind string) string {
+	remedy, key := "Free "+kind+" on this node, or add more.", "quorum_queue.wal_max_size_bytes"
+	if kind != "memory" {
+		return remedy
+	}
+	if version.Before(d.snapshot.Broker.Version, 4, 3, 0) {
+		key = "raft.wal_max_size_bytes"
+	}
+	return remedy + " By default, quorum queues keep up to 512 MiB of their log in memory. On a small node, set `" + key + " = 32000000` in rabbitmq.conf. " +
+		"Then restart the node, with enough memory to read its old log."
 }
 
 // isRestartRecent reports whether any node has started within the last day. The last node counts,
@@ -120,7 +133,8 @@ func (d *diagnosis) checkRunning(object string, q management.Queue, effect strin
 			"Start the nodes "+strings.Join(down, ", ")+". If they are lost for good, see RabbitMQ's guide to quorum queues on recovery from the loss of a majority.")
 	case len(down) > 0:
 		d.add(Warning, MemberDown, object, "Its members on "+strings.Join(down, ", ")+" are down. It still works, but may stop when another node fails.",
-			"Start these nodes, or replace the members with `rabbitmq-queues grow` and `rabbitmq-queues delete_member`.")
+			fmt.Sprintf("Start these nodes, or replace each member with `rabbitmq-queues add_member %[1]s QUEUE NEW` and `rabbitmq-queues delete_member %[1]s QUEUE OLD`.",
+				suggest.VHost("--vhost", d.snapshot.Broker.VHost)))
 	case d.snapshot.IsDown(q):
 		state := q.State
 		if state == "" || slices.Contains(d.snapshot.Broker.NodesDown, q.Node) {

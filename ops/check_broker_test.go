@@ -83,3 +83,28 @@ func TestTheFlagThatRepairsEmptyKeys(t *testing.T) {
 		}
 	}
 }
+
+func TestMemoryAlarmNamesTheKeyOfItsVersion(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	for version, key := range map[string]string{"3.10.8": "raft", "4.2.9": "raft", "4.3.6": "quorum_queue", "4.4.1": "quorum_queue"} {
+		alarms := []management.Alarm{{Node: "a", Resource: "memory"}, {Node: "a", Resource: "disk space"}}
+		d := &diagnosis{ladder: l, snapshot: &snapshot.Snapshot{Broker: snapshot.Broker{Version: version, Alarms: alarms}}}
+		d.checkBroker()
+		require.Len(t, d.findings, 2)
+		assert.Contains(t, d.findings[0].Remedy, "`"+key+".wal_max_size_bytes = 32000000`", version)
+		assert.NotContains(t, d.findings[1].Remedy, "wal_max_size_bytes")
+	}
+}
+
+func TestMembersAreReplacedInTheirVirtualHost(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	d := &diagnosis{ladder: l, snapshot: &snapshot.Snapshot{Broker: snapshot.Broker{VHost: "my shop"}}}
+	d.checkRunning("queue mailer", management.Queue{Name: "mailer", Leader: "a", Members: []string{"a", "b", "c"}, Online: []string{"a", "b"}}, "")
+	require.Len(t, d.findings, 1)
+	assert.Contains(t, d.findings[0].Remedy, "`rabbitmq-queues add_member --vhost 'my shop' QUEUE NEW`")
+	assert.Contains(t, d.findings[0].Remedy, "`rabbitmq-queues delete_member --vhost 'my shop' QUEUE OLD`")
+}

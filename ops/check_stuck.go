@@ -22,7 +22,7 @@ func (d *diagnosis) checkOverdueMessages() {
 		object := "queue " + name
 		if n := d.snapshot.Unacknowledged(name); n > 0 && d.snapshot.DeadLetters.History[name].Last(snapshot.ShortWindow).Min.Unacknowledged > 0 {
 			d.add(Warning, LevelConsumed, object, describeCount(n)+" that a reader has taken. They do not become due until it puts them back.",
-				"Close the reader's connection, unless it is a running command of ladder. `rabbitmqctl list_channels name messages_unacknowledged` shows it.")
+				"Close the reader's connection, unless it is a running command of ladder. `rabbitmqctl list_channels vhost name messages_unacknowledged` shows it, among those of all virtual hosts.")
 		}
 		oldest, ok := d.snapshot.Queue[name].Oldest()
 		if !ok {

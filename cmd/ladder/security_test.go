@@ -234,10 +234,10 @@ func TestPermissionsOfTheDocuments(t *testing.T) {
 	r := command(t, append([]string{"--url", address, patient}, strings.Fields(shown[1])...)...)
 	require.Equal(t, 0, r.code, r.err)
 	want := strings.TrimSpace(regexp.MustCompile(`(?m)^ {4}`).ReplaceAllString(shown[2], ""))
-	assert.Equal(t, want, strings.TrimSpace(strings.ReplaceAll(r.out, "'"+uri.Vhost+"'", "'/'")))
+	assert.Equal(t, want, strings.TrimSpace(strings.ReplaceAll(r.out, "'"+uri.Vhost+"'", "'VHOST'")))
 
 	urls := map[string]string{}
-	for _, p := range regexp.MustCompile(`(?m)^rabbitmqctl set_permissions -p '/' '(.*?)' '(.*?)' '(.*?)' '(.*?)'$`).FindAllStringSubmatch(want, -1) {
+	for _, p := range regexp.MustCompile(`(?m)^rabbitmqctl set_permissions -p 'VHOST' '(.*?)' '(.*?)' '(.*?)' '(.*?)'$`).FindAllStringSubmatch(want, -1) {
 		for _, pattern := range p[2:] {
 			assert.Contains(t, string(roles), "`"+strings.ReplaceAll(pattern, "|", `\|`)+"`")
 		}

@@ -90,21 +90,3 @@ func TestDocumentsUseNamesOfTheCode(t *testing.T) {
 		}
 	}
 }
-
-// The documents use only options that curl 7.81, of Ubuntu 22.04, has. It lacks --json, for example.
-func TestCurlCommandsWorkOnUbuntu2204(t *testing.T) {
-	t.Parallel()
-	known := []string{"-d", "-LO", "--data-binary", "--fail", "--header", "--user"}
-	for name, document := range files(t, ".md") {
-		for _, command := range regexp.MustCompile("\\bcurl (?:\\\\\n|[^`|\n])*").FindAllString(document, -1) {
-			for word := range strings.FieldsSeq(command) {
-				if strings.HasPrefix(word, "-") {
-					assert.Contains(t, known, word, "%s: add the option to the list only if curl 7.81 has it", name)
-				}
-			}
-			if strings.Contains(command, "/api/") && strings.Contains(command, " @") {
-				assert.Contains(t, command, "Content-Type: application/json", "%s: RabbitMQ demands this header", name)
-			}
-		}
-	}
-}

@@ -61,7 +61,7 @@ func TestPolicyKeepsUnroutableMessages(t *testing.T) {
 	s.delay(t, "order.first", amqp.Publishing{})
 	fixture.Receive(t, orders)
 
-	command := regexp.MustCompile(`set_policy --apply-to (\w+) (\w+) '(.+)' '(.+)'`).FindStringSubmatch(read(t, "docs/plugin.md"))
+	command := regexp.MustCompile(`set_policy -p VHOST --apply-to (\w+) (\w+) '(.+)' '(.+)'`).FindStringSubmatch(read(t, "docs/plugin.md"))
 	require.NotNil(t, command)
 	policy := brokertest.Policy{ApplyTo: command[1], Pattern: command[3]}
 	require.NoError(t, json.Unmarshal([]byte(command[4]), &policy.Definition))

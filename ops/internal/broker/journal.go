@@ -15,6 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/journal"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
 // ErrNoStream means that the journal's stream does not exist.
@@ -95,7 +96,8 @@ func (c *Client) ReadJournal(ctx context.Context, f func(*journal.Reader) error)
 		case errors.Is(failure, ladder.ErrAccessRefused) && strings.Contains(failure.Error(), name):
 			return fmt.Errorf("ladder: read %s: %w; try `ladder %spermissions reader`", name, failure, Internals.CommandFlags(c.Ladder))
 		case declare.LacksReplica(failure):
-			err = fmt.Errorf("%w; connect to a node that has a replica, or add one with `rabbitmq-streams add_replica`", failure)
+			err = fmt.Errorf("%w; connect to a node that has a replica, or add one with `rabbitmq-streams add_replica %s%s NODE`",
+				failure, suggest.VHost("--vhost", c.VHost), suggest.Arguments(suggest.Quote, name))
 		case !errors.Is(failure, ladder.ErrNotConnected) || ctx.Err() != nil:
 			return fmt.Errorf("ladder: read %s: %w", name, failure)
 		default:

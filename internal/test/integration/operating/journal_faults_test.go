@@ -204,7 +204,7 @@ func TestFaultJournalWithoutAMajorityHarmsNoMessage(t *testing.T) {
 	if read(member) != nil {
 		member, other = other, member
 	}
-	assert.ErrorContains(t, read(other), "add_replica")
+	assert.ErrorContains(t, read(other), "add_replica --vhost ")
 	for range 5 {
 		require.NoError(t, read(other, member))
 	}
