@@ -43,7 +43,7 @@ LONG += InspectStuckDeadLetters AlertsKnowWhatRabbitMQExports AlertsFireAndStayS
 LONG += Control ControlOfACluster PagesKeepNoBodies StopForAnHour Outage LateMessage
 LONG += WhenWillTheBacklogBeGone PageShowsABlockedLevel AlarmEndsAScan ScanWaitsForABurstBetweenLevels
 LONG += ChangeConvertsAQueue ChangeRenamesAQueue ChangeRetiresAQueue ChangeMovesToAnotherBroker DelaysOfAYear
-LONG += RerunHidesNoFault PauseWaitsForBusyConsumers NodeLosesItsPeers OAuthRecipe
+LONG += RerunHidesNoFault PauseWaitsForBusyConsumers NodeLosesItsPeers OAuthRecipe SmallBroker
 LONG_PATTERN := TestFault($(subst $() ,|,$(LONG)))\b
 
 # The packages with tests that make test runs on a broker.
