@@ -81,7 +81,6 @@ func (s *service) listen(address string) error {
 // measure sets the global MeterProvider, and returns a handler that serves its metrics to
 // Prometheus.
 func measure() (http.Handler, error) {
-	// docs: begin
 	registry := prometheus.NewRegistry()
 	exporter, err := otelprometheus.New(otelprometheus.WithRegisterer(registry))
 	if err != nil {
@@ -89,7 +88,6 @@ func measure() (http.Handler, error) {
 	}
 	otel.SetMeterProvider(sdkmetric.NewMeterProvider(sdkmetric.WithReader(exporter)))
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), nil // for /metrics
-	// docs: end
 }
 
 // run runs the service until ctx ends.
@@ -165,7 +163,6 @@ func (s *service) run(ctx context.Context, listener net.Listener) (err error) {
 
 // trace sets the global TracerProvider, which writes spans to an io.Writer.
 func trace(to io.Writer) (*sdktrace.TracerProvider, error) {
-	// docs: begin
 	exporter, err := stdouttrace.New(stdouttrace.WithWriter(to)) // or one for where your traces go
 	if err != nil {
 		return nil, err
@@ -173,7 +170,6 @@ func trace(to io.Writer) (*sdktrace.TracerProvider, error) {
 	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter))
 	otel.SetTracerProvider(provider)
 	otel.SetTextMapPropagator(propagation.TraceContext{}) // without it no attempt is linked to its publish
-	// docs: end
 	return provider, nil
 }
 

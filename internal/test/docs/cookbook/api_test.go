@@ -83,7 +83,6 @@ func webhooks(rabbit *ladder.Connection) ladder.ConsumerConfig {
 	return config
 }
 
-// docs: begin
 func notify(ctx context.Context, publisher *ladder.Publisher, customer string, event []byte) error {
 	return publisher.Publish(ctx, "webhook", amqp.Publishing{Headers: amqp.Table{"customer": customer}, Body: event})
 }
@@ -95,8 +94,6 @@ func deliver(urlOf func(customer string) string) ladder.Handler {
 		return postTo(urlOf(customer))(ctx, d)
 	}
 }
-
-// docs: end
 
 func TestWebhookGoesToItsCustomer(t *testing.T) {
 	t.Parallel()

@@ -15,7 +15,6 @@ import (
 	"github.com/rabbitladder/ladder/timer/timertest"
 )
 
-// docs: begin
 type loyalty struct {
 	timers    *timer.Timers
 	inTx      func(ctx context.Context, work func(pgx.Tx) error) error    // calls pgx.BeginFunc with your pool
@@ -31,15 +30,12 @@ func (s *loyalty) handle(ctx context.Context, d *ladder.Delivery) error {
 	})
 }
 
-// docs: end
-
 func TestHandlerWithATransactionNeedsNoDatabase(t *testing.T) {
 	t.Parallel()
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(t, err)
 	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
 		t.Helper()
-		// docs: begin
 		added := 0
 		s := &loyalty{
 			timers:    timertest.New(t, b, timer.Config{}),
@@ -50,7 +46,6 @@ func TestHandlerWithATransactionNeedsNoDatabase(t *testing.T) {
 		b.LoseAcks(1)
 		b.Enqueue("points", amqp.Publishing{MessageId: "order-17", Body: []byte("ann")})
 		b.Drain() // the message is delivered twice, and added is 1
-		// docs: end
 		assert.Equal(t, 1, added)
 	})
 }
