@@ -61,8 +61,8 @@ func (d *diagnosis) alarmRemedy(kind string) string {
 	if version.Before(d.snapshot.Broker.Version, 4, 3, 0) {
 		key = "raft.wal_max_size_bytes"
 	}
-	return remedy + " By default, quorum queues keep up to 512 MiB of their log in memory. On a small node, set `" + key + " = 32000000` in rabbitmq.conf. " +
-		"Then restart the node, with enough memory to read its old log."
+	return remedy + " By default, quorum queues keep up to 512 MiB of their log in memory. On a small node, set `" + key + " = 32000000` in rabbitmq.conf, " +
+		"and restart the node with enough memory to read its old log. See docs/production.md#run-a-small-broker."
 }
 
 // isRestartRecent reports whether any node has started within the last day. The last node counts,

@@ -31,7 +31,7 @@ that the export lacks, such as the queue of an echo, and the parameter exchange-
 It exits with 1 if other objects are still missing.
 
 Examples:
-  ladder definitions > definitions.json && rabbitmqctl import_definitions definitions.json
+  ladder definitions --vhost VHOST > definitions.json && rabbitmqctl import_definitions definitions.json
   ladder definitions --vhost shop --consumer mailer=email.delivery,email.digest
   ladder definitions --complete export.json > backup.json`
 }

@@ -1,6 +1,6 @@
 # A small RabbitMQ for production, on one node. docs/production.md says how much it holds.
 #
-#   echo "RABBITMQ_PASSWORD=$(openssl rand -hex 16)" >> .env
+#   test -e .env || (umask 077; echo "RABBITMQ_PASSWORD=$(openssl rand -hex 16)" > .env)
 #   docker compose up -d
 #
 # The volume is named after this folder, so don't rename the folder later.

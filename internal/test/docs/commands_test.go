@@ -15,11 +15,11 @@ import (
 func TestCommandsNameTheirVirtualHost(t *testing.T) {
 	t.Parallel()
 	forWholeBroker := []string{
-		"enable_feature_flag", "export_definitions", "import_definitions", "forget_cluster_node", "grow", "rebalance",
-		"stop_app", "start_app", "list_channels", "eval",
+		"enable_feature_flag", "export_definitions", "import_definitions", "forget_cluster_node",
+		"stop_app", "start_app", "list_channels",
 	}
-	command := regexp.MustCompile("(?m)(?:^ +|[`\"])rabbitmq(?:ctl|-queues|-streams) (\\w+)(.*)")
-	texts := files(t, ".go")
+	command := regexp.MustCompile(`rabbitmq(?:ctl|-queues|-streams)\s+(\w+_\w+)\b([^:].{0,20})`)
+	texts, checked := files(t, ".go"), 0
 	maps.Copy(texts, files(t, ".md"))
 	for name, text := range texts {
 		if strings.HasSuffix(name, "_test.go") || strings.HasPrefix(name, "internal/test/") {
@@ -29,9 +29,11 @@ func TestCommandsNameTheirVirtualHost(t *testing.T) {
 		for _, found := range command.FindAllStringSubmatch(text, -1) {
 			if !slices.Contains(forWholeBroker, found[1]) {
 				assert.Regexp(t, `^ ((-p|--vhost) '?VHOST|%(\[1\])?s)`, found[2], "%s: %s", name, found[0])
+				checked++
 			}
 		}
 	}
+	assert.NotZero(t, checked)
 }
 
 // The trial servers have well-known passwords.
