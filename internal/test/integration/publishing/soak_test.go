@@ -6,6 +6,7 @@ import (
 	"flag"
 	"math/rand/v2"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -69,11 +70,7 @@ func TestFaultSoak(t *testing.T) {
 	cut := time.NewTimer(time.Second)
 	sample := time.NewTicker(max(*soak/30, time.Second))
 	defer sample.Stop()
-	type reading struct {
-		goroutines int
-		heap       uint64
-	}
-	var readings []reading
+	var goroutines, heaps []int
 	for n, running := 0, true; running && n < most; {
 		select {
 		case <-tick.C:
@@ -87,7 +84,7 @@ func TestFaultSoak(t *testing.T) {
 			runtime.GC()
 			var m runtime.MemStats
 			runtime.ReadMemStats(&m)
-			readings = append(readings, reading{runtime.NumGoroutine(), m.HeapAlloc})
+			goroutines, heaps = append(goroutines, runtime.NumGoroutine()), append(heaps, int(m.HeapAlloc))
 			t.Logf("%7d published, %3d cuts, %3d goroutines, heap %5.1f MiB", published.Load(), cuts.Load(), runtime.NumGoroutine(), float64(m.HeapAlloc)/(1<<20))
 		case <-ending:
 			running = false
@@ -112,18 +109,11 @@ func TestFaultSoak(t *testing.T) {
 	assert.Zero(t, early.Load(), brokertest.LostOrEarly)
 	require.NoError(t, stop())
 
-	// Compare the minimum of the second half with that of the first, because a single reading can
-	// fall into a reconnect.
-	half := len(readings) / 2
+	// Compare the medians of the two halves. The goroutines vary by a quarter with the messages in
+	// flight, and are fewest during a reconnect. A leak of one at each cut would exceed that.
+	half := len(heaps) / 2
 	require.Positive(t, half)
-	least := func(readings []reading) reading {
-		low := readings[0]
-		for _, r := range readings {
-			low.goroutines, low.heap = min(low.goroutines, r.goroutines), min(low.heap, r.heap)
-		}
-		return low
-	}
-	first, second := least(readings[:half]), least(readings[half:])
-	assert.LessOrEqual(t, second.goroutines, first.goroutines+2)
-	assert.LessOrEqual(t, second.heap, first.heap+first.heap/10+1<<20)
+	median := func(readings []int) int { return slices.Sorted(slices.Values(readings))[len(readings)/2] }
+	assert.LessOrEqual(t, median(goroutines[half:]), median(goroutines[:half])*5/4, "goroutines")
+	assert.LessOrEqual(t, median(heaps[half:]), median(heaps[:half])*11/10+1<<20, "heap")
 }
