@@ -257,13 +257,14 @@ func TestTimersSearchAndCSV(t *testing.T) {
 		SELECT 'reminders', 'other:' || n, now(), gen_random_uuid(), '', '{}', '' FROM generate_series(1, $1::int) n`, timersPageSize)
 	require.NoError(t, err)
 	s.schedule(s.pool, "trial:Müller:42", time.Hour, "")
-	year := time.Now().Year() + 1
-	r := s.do("move", "reminders", "trial:Müller:42", "--at", fmt.Sprintf("14.1.%d 9:00 pm", year))
+	year, month, _ := time.Now().Date()
+	due := time.Date(year, month+1, 14, 21, 0, 0, 0, time.Local)
+	r := s.do("move", "reminders", "trial:Müller:42", "--at", due.Format("2.1.2006 3:04 pm"))
 	require.Zero(t, r.code, r.err)
 
 	assert.Len(t, rowsOf(t, s.do("list", "reminders", "-o", "csv")), timersPageSize+1)
 	rows := rowsOf(t, s.do("list", "reminders", "--search", "MÜLLER", "-o", "csv"))
 	require.Len(t, rows, 1)
-	assert.Subset(t, rows[0], map[string]string{"key": "trial:Müller:42", "due": fmt.Sprint(year, "-01-14 21:00:00")})
+	assert.Subset(t, rows[0], map[string]string{"key": "trial:Müller:42", "due": due.Format(time.DateTime)})
 	assert.Equal(t, []map[string]string{{"destination": "reminders"}}, rowsOf(t, s.do("list", "-o", "csv")))
 }
