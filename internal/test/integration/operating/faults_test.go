@@ -106,7 +106,8 @@ func TestFaultInterruptedMovesLoseNothing(t *testing.T) {
 	}
 	_, err := hasty(from.operator).Move(testwait.Context(t), to.operator, nil)
 	require.NoError(t, err)
-	assert.Zero(t, from.inspect().Waiting)
+	// A hasty move can end while the statistics still count its last window as unacknowledged.
+	from.until("none is left", func() bool { return from.inspect().Waiting == 0 })
 	moved := int64(0)
 	to.until("all are counted", func() bool {
 		moved = to.inspect().Waiting
