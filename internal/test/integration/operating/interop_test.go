@@ -371,7 +371,7 @@ func TestMoveByTheKey(t *testing.T) {
 	broker := brokertest.For(t).Broker
 	from, to := newSite(t, broker, foreign["Celery, quorum"]), newSite(t, broker, ladder.Config{Levels: 13})
 	began := time.Now()
-	for id, headers := range map[string]amqp.Table{"silent": nil, "old": {"eta": "2026-01-01T00:00:00+00:00"}} {
+	for id, headers := range map[string]amqp.Table{"silent": nil, "old": {"eta": began.Add(-24 * time.Hour).Format("2006-01-02T15:04:05-07:00")}} {
 		exchange, key, msg, _ := theirs(from, id, 5000*time.Second) // 4096 and 904
 		msg.Headers = headers
 		from.publish(exchange, key, msg)
