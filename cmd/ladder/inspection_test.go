@@ -118,8 +118,12 @@ func TestEmptyBrokerShowsOnlyInTheLog(t *testing.T) {
 		_, err := ch.QueueDelete(queue, false, false, false)
 		require.NoError(t, err)
 	}
+	// The lines come in either order, because a queue can seem to exist while it is being deleted.
+	require.EventuallyWithT(t, func(t *assert.CollectT) {
+		assert.Contains(t, log.String(), "queue is gone with its messages")
+		assert.Contains(t, log.String(), "queues of the ladder are gone")
+	}, limit, 50*time.Millisecond)
 	s.awaitOutput("status", "All is well.", "Total: 0 delayed")
-	assert.Regexp(t, `(?s)queue is gone with its messages.*queues of the ladder are gone`, log.String())
 }
 
 func TestStatusNamesAnUnreachableAPI(t *testing.T) {
