@@ -30,6 +30,8 @@ type broker struct {
 	checker      *checker
 	version      string
 	confirmDelay time.Duration
+	storeTime    time.Duration // of each message, one after the other
+	roundTrip    time.Duration // delays all that the broker sends
 	bindDelay    time.Duration // of the answer to a binding
 	commandTime  time.Duration // of the metadata store, which runs one command at a time
 	cutNode      string        // a node that has lost its peers
@@ -44,7 +46,7 @@ type broker struct {
 
 	down, nacking, failedQueueFull period
 	refusingBindings               period
-	storeBusy                      period
+	storeBusy, diskBusy            period
 	cutBeforeStore, cutAfterStore  int // the number of coming publishes that lose their connection
 }
 
@@ -64,6 +66,12 @@ func (p *period) active() bool             { return p.remaining() > 0 }
 func (p *period) remaining() time.Duration { return time.Until(p.end) }
 func (p *period) extend(d time.Duration)   { p.end = time.Now().Add(max(d, p.remaining())) }
 
+// add lengthens the period by d, and returns how long it now lasts.
+func (p *period) add(d time.Duration) time.Duration {
+	p.extend(max(p.remaining(), 0) + d)
+	return p.remaining()
+}
+
 type exchange struct {
 	kind      string
 	alternate string
@@ -82,6 +90,9 @@ type queue struct {
 	ready     []*queued // by position
 	unacked   int
 	consumers []*channel
+
+	confirmGap time.Duration // if set, the time from one confirm to the next
+	confirming period
 }
 
 type message struct {
@@ -139,11 +150,11 @@ func (b *broker) declareQueue(name string, arguments amqp.Table) {
 	}
 }
 
-// accept stores a message after confirmDelay. Until then, it is lost with its channel.
+// accept stores a message after storeTime and confirmDelay. Until then, it is lost with its channel.
 func (b *broker) accept(p publish) {
 	b.history.addf("%s is published to %q with key %s by %v", p.body, p.exchange, p.key, p.channel)
 	b.unstored = append(b.unstored, p)
-	b.after(b.confirmDelay, func() {
+	b.after(b.diskBusy.add(b.storeTime)+b.confirmDelay, func() {
 		oldest := b.unstored[0] // timers of the same instant fire in any order
 		b.unstored = b.unstored[1:]
 		b.history.addf("%s is %s", oldest.body, b.store(oldest))
@@ -179,13 +190,17 @@ func (b *broker) store(p publish) (outcome string) {
 		ch.connection.close()
 		return "stored, but its connection is cut before the confirm"
 	}
+	if q := targets[0]; q.confirmGap > 0 {
+		b.after(q.confirming.add(q.confirmGap), func() { p.answer(basicAck) })
+		return "stored, and waits for its confirm"
+	}
 	p.answer(basicAck)
 	b.checker.confirmed(p.message)
 	return "confirmed"
 }
 
 func (p publish) answer(m method) {
-	if p.channel.confirming {
+	if p.channel.confirming && !p.channel.closed {
 		p.channel.send(m, p.number, noFlags)
 	}
 }

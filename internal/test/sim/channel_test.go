@@ -13,6 +13,9 @@ import (
 
 // This file answers the AMQP methods.
 
+// The broker refuses messages with these bodies, and its error does not say which message it means.
+const closesChannel, closesConnection = "closes the channel", "closes the connection"
+
 // A channel has at most one consumer, as the library's channels do.
 type channel struct {
 	broker     *broker
@@ -52,6 +55,13 @@ func (ch *channel) receive(f frame) {
 	case ch.closed:
 	case f.kind == frameHeader:
 		ch.incoming.header = d.contentHeader()
+	case f.kind == frameBody && string(d) == closesChannel:
+		ch.refusef(amqp.PreconditionFailed, "PRECONDITION_FAILED - invalid message")
+	case f.kind == frameBody && string(d) == closesConnection:
+		for _, other := range ch.connection.channels {
+			other.close()
+		}
+		ch.connection.channel(0).send(connectionClose, uint16(amqp.InternalError), "INTERNAL_ERROR", ch.current)
 	case f.kind == frameBody: // each body fits into one frame
 		ch.incoming.body = string(d)
 		if !ch.connection.isCutOff() {

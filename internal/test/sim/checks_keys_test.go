@@ -170,7 +170,8 @@ func (c *checker) checkStaysSubscribed(ch *channel) {
 // the rate limit allowed a call. That happens if deferrals use the rate, or stall a subscription.
 func (c *checker) checkIdleTime(d *deliveryState) {
 	s := c.scenario
-	if s.has(pause, consumerRestart) || s.has(brokerEvents...) {
+	// With a slow broker, a consumer that runs no handler can be busy with deferrals.
+	if s.has(pause, consumerRestart) || s.has(brokerEvents...) || s.confirmDelay > promptly {
 		return
 	}
 	for _, n := range c.running {

@@ -117,10 +117,11 @@ func (c *checker) publishing(m plannedMessage) {
 func (c *checker) published(name string, err error) {
 	m := c.messages[name]
 	m.safeToRetry = err != nil && ladder.SafeToRetry(err)
+	recoversInTime := !c.scenario.has(nacks, brokerRestart) && c.scenario.confirmDelay == promptly
 	switch {
 	case err == nil && !m.confirmed:
 		c.lostOrEarlyf("the publish of %s returned nil, but the broker has not confirmed it", name)
-	case err != nil && !c.scenario.has(nacks, brokerRestart) && c.scenario.confirmDelay == promptly:
+	case err != nil && (recoversInTime || !c.scenario.has(brokerEvents...)):
 		c.history.failf("the publish of %s failed, although no fault lasted: %v", name, err)
 	}
 }

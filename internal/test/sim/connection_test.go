@@ -29,6 +29,7 @@ type connection struct {
 	node     string // the host that was dialed
 	socket   net.Conn
 	channels map[uint16]*channel
+	delayed  []frame // wait for broker.roundTrip, the oldest first
 	unsent   []byte
 	expired  bool       // the login may no longer publish or bind
 	changed  *sync.Cond // of unsent and closed
@@ -79,8 +80,7 @@ func (c *connection) read() {
 				c.channel(f.channel).receive(f)
 			}
 			if work := time.Duration(b.load.commands-before) * b.commandTime; work > 0 {
-				busy = max(b.storeBusy.remaining(), 0) + work
-				b.storeBusy.extend(busy)
+				busy = b.storeBusy.add(work)
 			}
 		})
 		time.Sleep(busy)
@@ -114,8 +114,16 @@ func (c *connection) takeUnsent() (p []byte) {
 }
 
 func (c *connection) send(f frame) {
-	c.unsent = f.appendTo(c.unsent)
-	c.changed.Signal()
+	c.delayed = append(c.delayed, f)
+	sendOldest := func() {
+		c.unsent, c.delayed = c.delayed[0].appendTo(c.unsent), c.delayed[1:]
+		c.changed.Signal()
+	}
+	if c.broker.roundTrip > 0 {
+		c.broker.after(c.broker.roundTrip, sendOldest)
+	} else {
+		sendOldest()
+	}
 }
 
 func (c *connection) channel(id uint16) *channel {

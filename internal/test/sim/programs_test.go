@@ -68,12 +68,12 @@ func (s *simulation) publish(p *ladder.Publisher, batch []plannedMessage) {
 }
 
 // send returns an error, or nil, for each message.
-func send(ctx context.Context, p *ladder.Publisher, messages []ladder.Message) []error {
+func send(ctx context.Context, p *ladder.Publisher, messages []ladder.Message, options ...ladder.PublishOption) []error {
 	if m := messages[0]; len(messages) == 1 {
-		return []error{p.PublishDelayed(ctx, m.Destination, m.Delay, m.Publishing)}
+		return []error{p.PublishDelayed(ctx, m.Destination, m.Delay, m.Publishing, options...)}
 	}
 	errs := make([]error, len(messages))
-	if batch, ok := errors.AsType[*ladder.BatchError](p.PublishBatch(ctx, messages)); ok {
+	if batch, ok := errors.AsType[*ladder.BatchError](p.PublishBatch(ctx, messages, options...)); ok {
 		for _, failed := range batch.Failed {
 			errs[failed.Index] = failed.Err
 		}

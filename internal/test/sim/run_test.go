@@ -51,7 +51,7 @@ func newSimulation(t *testing.T, sc *scenario, h *history) *simulation {
 		s.troubles[key] = new(keyTrouble)
 	}
 	s.broker = &broker{
-		mu: &s.mu, history: h, checker: s.checker, version: sc.version, confirmDelay: sc.confirmDelay,
+		mu: &s.mu, history: h, checker: s.checker, version: sc.version, confirmDelay: sc.confirmDelay, storeTime: sc.storeTime,
 		exchanges: map[string]*exchange{}, queues: map[string]*queue{},
 	}
 	return s

@@ -33,6 +33,7 @@ var retryDelays = [...]time.Duration{1500 * time.Millisecond, 3 * time.Second, 6
 type scenario struct {
 	version               string
 	confirmDelay          time.Duration
+	storeTime             time.Duration
 	ladderType, queueType ladder.QueueType
 
 	singleActive, passive, temporary bool
@@ -172,6 +173,9 @@ func newScenario(seed int) *scenario {
 	if s.hasKeys() && s.rateInterval == 0 && oneIn(r, 3) {
 		s.addSharedOutage(r)
 	}
+	if !s.has(brokerEvents...) && oneIn(r, 4) { // slow, but without a fault, so nothing may come twice
+		s.confirmDelay, s.storeTime = pick(r, 250*time.Millisecond, 3*time.Second), pick(r, 0, 200*time.Millisecond)
+	}
 	return s
 }
 
@@ -302,7 +306,7 @@ func (s *scenario) consumerRuns() int { return s.replicas + s.count(consumerRest
 
 func (s *scenario) String() string {
 	var text strings.Builder
-	fmt.Fprintf(&text, "  broker:    %s, confirms after %v, %s ladder\n", s.version, s.confirmDelay, s.ladderType)
+	fmt.Fprintf(&text, "  broker:    %s, stores a message in %v, confirms after %v, %s ladder\n", s.version, s.storeTime, s.confirmDelay, s.ladderType)
 	fmt.Fprintf(&text, "  queue:     %s, single active consumer %t, temporary %t\n", s.queueType, s.singleActive, s.temporary)
 	fmt.Fprintf(&text, "  consumers: %d, passive %t, concurrency %d, rate interval %v\n", s.replicas, s.passive, s.concurrency, s.rateInterval)
 	fmt.Fprintf(&text, "  handlers:  about %v, failing %t\n", s.handlerTime, s.failingHandlers)

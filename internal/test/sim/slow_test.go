@@ -1,0 +1,115 @@
+package sim_test
+
+import (
+	"context"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+)
+
+// This file has what the tests of a distant or slow broker share.
+
+const (
+	farRoundTrip = 250 * time.Millisecond
+	never        = 24 * time.Hour // as a confirmGap
+
+	orders, mails = "orders", "mails" // destinations on different channels
+)
+
+// neighbour is a destination on the same channel as orders.
+var neighbour = func() string {
+	for i := 0; ; i++ {
+		if name := fmt.Sprint("neighbour", i); crc32.ChecksumIEEE([]byte(name))%16 == crc32.ChecksumIEEE([]byte(orders))%16 {
+			return name
+		}
+	}
+}()
+
+// A farSite is a publisher with open channels, and a queue for each of the three destinations.
+type farSite struct {
+	*simulation
+	*ladder.Publisher
+}
+
+func farAway(t *testing.T, test func(*testing.T, farSite)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		s := farSite{simulation: newSimulation(t, &scenario{version: newVersion, ladderType: ladder.Quorum}, new(history))}
+		s.broker.roundTrip = farRoundTrip
+		var err error
+		s.Publisher, err = ladder.NewPublisher(s.ladder, ladder.PublisherConfig{Connection: s.connect(&client{name: "publisher"})})
+		require.NoError(t, err)
+		defer time.Sleep(stallLimit)
+		defer func() { assert.NoError(t, s.Close(t.Context())) }()
+		for _, name := range []string{orders, mails, neighbour} {
+			require.NoError(t, s.PublishBatch(t.Context(), s.numbered(name, 1, 0))) // it is parked
+			key, err := s.ladder.BindingKey(name)
+			require.NoError(t, err)
+			s.broker.update(func() {
+				s.broker.declareQueue(name, nil)
+				delivery := s.broker.exchanges[s.ladder.DeliveryExchange()]
+				delivery.bindings = append(delivery.bindings, binding{destination: name, key: key, toQueue: true})
+			})
+		}
+		test(t, s)
+	})
+}
+
+// numbered returns n messages whose bodies count from 0, and have at least the given size.
+func (s farSite) numbered(destination string, n, size int) []ladder.Message {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	messages := make([]ladder.Message, n)
+	for i := range messages {
+		body := fmt.Sprintf("%0*d", size, i)
+		s.checker.publishing(plannedMessage{name: body})
+		messages[i] = ladder.Message{Destination: destination, Publishing: amqp.Publishing{Body: []byte(body)}}
+	}
+	return messages
+}
+
+// stored returns the numbers of the messages in a queue.
+func (s farSite) stored(queue string) (numbers []int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, m := range s.broker.queues[queue].ready {
+		n, _ := strconv.Atoi(m.body)
+		numbers = append(numbers, n)
+	}
+	return numbers
+}
+
+// requireInOrder checks that a queue has the first messages of a batch, each once, and counts them.
+func (s farSite) requireInOrder(queue string) int {
+	s.t.Helper()
+	numbers := s.stored(queue)
+	for i, n := range numbers {
+		require.Equal(s.t, i, n)
+	}
+	return len(numbers)
+}
+
+func (s farSite) setConfirmGap(queue string, gap time.Duration) {
+	s.broker.update(func() { s.broker.queues[queue].confirmGap = gap })
+}
+
+// sendWithin returns an error, or nil, for each message.
+func (s farSite) sendWithin(limit time.Duration, messages []ladder.Message, options ...ladder.PublishOption) []error {
+	ctx, cancel := context.WithTimeout(s.t.Context(), limit)
+	defer cancel()
+	return send(ctx, s.Publisher, messages, options...)
+}
+
+func failures(errs []error) []error {
+	return slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+}
