@@ -37,12 +37,13 @@ type setupRun struct {
 	done      chan struct{}
 	// The fields below are set before done is closed.
 
+	endedAt            time.Time
 	prerequisiteDoneAt time.Time
 	leftOut            *Bindings // nil unless the run was lazy
 	err                error
 }
 
-// setupRetryInterval is the minimum time from the start of a failed run to the next run.
+// setupRetryInterval is the minimum time from the end of a failed run to the next run.
 const setupRetryInterval = time.Second
 
 // SetUp runs a setup, unless it has already succeeded in this session. A failed setup is retried at
@@ -102,7 +103,7 @@ func (s *Session) ensureSetupRun(setup Setup, missingAt time.Time, missingErr er
 // needsRerun must be called with setupMu held, and only for a run that has finished.
 func (s *Session) needsRerun(setup Setup, last *setupRun, missingAt time.Time) bool {
 	if last.err != nil {
-		return time.Since(last.startedAt) > setupRetryInterval
+		return time.Since(last.endedAt) > setupRetryInterval
 	}
 	prerequisite := s.setups[setup.Needs()]
 	return last.startedAt.Before(missingAt) || prerequisite != nil && prerequisite.startedAt.After(last.prerequisiteDoneAt)
@@ -110,6 +111,7 @@ func (s *Session) needsRerun(setup Setup, last *setupRun, missingAt time.Time) b
 
 func (s *Session) runSetup(setup Setup, r *setupRun, missingAt time.Time, missingErr error) {
 	defer close(r.done)
+	defer func() { r.endedAt = time.Now() }()
 	for until, _ := s.Blocked(); until != nil; until, _ = s.Blocked() {
 		<-until // the broker does not read from a blocked connection
 	}
