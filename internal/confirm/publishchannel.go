@@ -346,7 +346,8 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 // sets a.claimed, and returns the route for this moment. Don't write the message if ok is false.
 func (a *attempt) claimRoute(ctx context.Context) (exchange, key string, ok bool) {
 	pc, m := a.channel, a.message
-	for pc.awaitWritable(ctx, m) && a.claimed.CompareAndSwap(false, true) {
+	// If the end of ctx has made one message of a batch skip its write, all later ones must skip too.
+	for pc.awaitWritable(ctx, m) && ctx.Err() == nil && a.claimed.CompareAndSwap(false, true) {
 		exchange, key, err := m.Path.Route()
 		if err != nil || exchange != m.Exchange {
 			break // the route has changed, so Send must route the message again

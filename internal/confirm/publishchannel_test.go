@@ -1,8 +1,11 @@
 package confirm
 
 import (
+	"context"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
@@ -25,5 +28,38 @@ func TestReturnIsTakenByItsMessage(t *testing.T) {
 		found := r.take(&attempt{message: back, routingKey: "k"})
 		looking.Wait()
 		require.True(t, found)
+	}
+}
+
+// A cancellingPath ends a context when its message is written.
+type cancellingPath struct {
+	toExchange
+	cancel context.CancelFunc
+}
+
+func (p cancellingPath) Stamp(string) (string, amqp.Publishing) {
+	p.cancel()
+	return "", amqp.Publishing{}
+}
+
+// All messages get a slot while the channel opens, and the first write ends their context. A later
+// write could overtake a message that was skipped.
+func TestNothingIsWrittenAfterTheContextHasEnded(t *testing.T) {
+	t.Parallel()
+	for range 100 {
+		synctest.Test(t, func(t *testing.T) {
+			b := &remoteBroker{bytesPerSecond: 1e6}
+			c := b.connect(t)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			for range 30 {
+				go func() {
+					_ = c.Send(ctx, &Message{Publishing: amqp.Publishing{Body: []byte("x")}, Path: cancellingPath{"x", cancel}, Setup: noSetup{}})
+				}()
+			}
+			time.Sleep(time.Second)
+			require.NoError(t, c.Close(t.Context()))
+			require.EqualValues(t, 1, b.messages.Load())
+		})
 	}
 }

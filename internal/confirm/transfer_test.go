@@ -82,10 +82,9 @@ func (b *remoteBroker) serve(ctx context.Context, conn net.Conn) {
 	}
 }
 
-// send sends a message of each size, a millisecond apart and each to an exchange of its own.
-func (b *remoteBroker) send(t *testing.T, sizes ...int) (took time.Duration) {
+func (b *remoteBroker) connect(t *testing.T) *Client {
 	t.Helper()
-	c := New(Config{Logger: slog.New(slog.DiscardHandler), Session: session.Config{
+	return New(Config{Logger: slog.New(slog.DiscardHandler), Session: session.Config{
 		URLs: []string{"amqp://localhost?heartbeat=0"}, DialTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second, SetupTimeout: 30 * time.Second,
 		Dial: func(context.Context, string, string) (net.Conn, error) {
 			client, server := net.Pipe()
@@ -93,6 +92,12 @@ func (b *remoteBroker) send(t *testing.T, sizes ...int) (took time.Duration) {
 			return client, nil
 		},
 	}})
+}
+
+// send sends a message of each size, a millisecond apart and each to an exchange of its own.
+func (b *remoteBroker) send(t *testing.T, sizes ...int) (took time.Duration) {
+	t.Helper()
+	c := b.connect(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	require.NoError(t, c.Ping(ctx, noSetup{}))
