@@ -92,7 +92,9 @@ func (c *Client) Send(ctx context.Context, m *Message) error {
 		if !retry {
 			return err
 		}
-		if err != nil {
+		if errors.Is(err, ErrBacklog) {
+			last = cmp.Or(last, err) // the reason for the retry says more
+		} else if err != nil {
 			last = err
 		}
 		if errors.Is(err, ErrNacked) && m.Exchange != "" && m.Setup.Exchange(m.Exchange).MultiQueue {

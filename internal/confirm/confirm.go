@@ -26,6 +26,17 @@ var (
 	ErrOutcomeUnknown  = errors.New("ladder: outcome unknown")
 )
 
+// ErrBacklog means that time ran out while a message waited behind others on a working channel. It
+// matches session.ErrNotConnected, for which programs test.
+var ErrBacklog error = backlogError{}
+
+type backlogError struct{}
+
+func (backlogError) Unwrap() error { return session.ErrNotConnected }
+func (backlogError) Error() string {
+	return "ladder: not sent because of a backlog: messages are published faster than the broker confirms them"
+}
+
 // A Message is a message to send, and the state of sending it.
 type Message struct {
 	Publishing amqp.Publishing
@@ -58,6 +69,7 @@ type Message struct {
 	Nacked bool
 
 	writtenAt          time.Time // when the last attempt was written
+	behindOthers       bool      // the last attempt found other messages on its channel
 	interruptedByOther bool      // another message has made the broker close this message's channel
 	connectionCloses   int       // how often the broker closed the connection with this message in flight
 	returnedBefore     bool

@@ -57,7 +57,7 @@ func (c *connection) drainAndDrop() {
 	timeout := make(chan struct{})
 	defer time.AfterFunc(stallTimeout, func() { close(timeout) }).Stop()
 	for _, pc := range channels {
-		pc.drain(timeout)
+		pc.window.drain(timeout)
 	}
 	c.session.Drop(errTooManyChannels)
 }
@@ -94,6 +94,9 @@ func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err 
 	case unsent:
 		if isClosed(pc.closed) {
 			return true, pc.closeErr
+		}
+		if ctx.Err() != nil && m.behindOthers && isClosed(pc.opened) && pc.window.isMoving() {
+			return true, cmp.Or(c.stallErr(pc, m), ErrBacklog)
 		}
 	}
 	return true, c.stallErr(pc, m)

@@ -16,18 +16,9 @@ import (
 )
 
 const (
-	// maxInFlight is the maximum number of unconfirmed messages on a channel. It must be below 400:
-	// once RabbitMQ has read that many for a queue that does not answer, it stops reading from the
-	// whole connection.
-	maxInFlight = 200
-
 	// destinationGroups is the number of channels for an exchange that routes to several queues. A
 	// hash of the message's destination selects the channel.
 	destinationGroups = 16
-	// maxInFlightShared replaces maxInFlight on a channel that serves several queues. If more than
-	// 32 messages wait for one queue, RabbitMQ at first keeps reading messages for the other
-	// queues, but then stops reading from the whole connection.
-	maxInFlightShared = 32
 
 	// stallTimeout is how long messages may wait without any confirm on the connection before the
 	// session is dropped. Heartbeats are not enough: a node that is cut off from the majority of
@@ -47,16 +38,11 @@ const (
 type publishChannel struct {
 	*connection
 	exchange string
-	slots    chan struct{} // semaphore: each message in flight takes one slot
+	window   window
 	// unconfirmed counts the messages that were written, but neither acked nor nacked. If the
 	// broker closes the channel, only these messages can be the cause.
 	unconfirmed atomic.Int64
 	stalled     atomic.Bool // a message has waited longer than stallTimeout
-
-	mu            sync.Mutex      // guards the three fields below, which keep the writes in order
-	lastWriteDone <-chan struct{} // writeDone of the newest attempt that got a slot
-	waiting       list.List       // attempts without a slot, the oldest first
-	draining      bool            // no attempt gets a slot any more
 
 	opened   chan struct{}
 	channel  *amqp.Channel // set before pc.opened is closed
@@ -80,15 +66,8 @@ type channelKey struct {
 var quarantineKey = channelKey{isolated: true}
 
 func newPublishChannel(c *connection, key channelKey) *publishChannel {
-	slots := maxInFlight
-	switch {
-	case key.isolated:
-		slots = 1
-	case key.group > 0, key.overflow > 0:
-		slots = maxInFlightShared
-	}
 	pc := &publishChannel{
-		connection: c, exchange: key.exchange, slots: make(chan struct{}, slots),
+		connection: c, exchange: key.exchange, window: window{key: key},
 		opened: make(chan struct{}), closed: make(chan struct{}),
 	}
 	go pc.run()
@@ -132,7 +111,7 @@ func (pc *publishChannel) openChannel() (refused <-chan *amqp.Error, err error) 
 	}
 	// The buffer has room for one basic.return per message in flight, so amqp091-go never blocks.
 	// amqp091-go always delivers a basic.return before it resolves the message's confirm.
-	pc.returns.pending = pc.channel.NotifyReturn(make(chan amqp.Return, cap(pc.slots)))
+	pc.returns.pending = pc.channel.NotifyReturn(make(chan amqp.Return, maxInFlight))
 	if err := pc.channel.Confirm(false); err != nil {
 		return nil, fmt.Errorf("confirm mode: %w", err)
 	}
@@ -151,8 +130,8 @@ const (
 )
 
 func (pc *publishChannel) send(ctx context.Context, m *Message) outcome {
-	a := pc.startAttempt(ctx, m)
-	if a == nil {
+	a := &attempt{message: m, channel: pc, slotGranted: make(chan struct{}), writeDone: make(chan struct{}), done: make(chan struct{})}
+	if !a.start(ctx) {
 		return unsent
 	}
 	if !awaitClosed(a.done, ctx.Done()) {
@@ -174,7 +153,8 @@ type attempt struct {
 	message       *Message
 	body          []byte // a copy, because the write can outlast Send
 	channel       *publishChannel
-	slotGranted   chan struct{}   // closed when the attempt gets a slot; nil if it did not have to wait
+	waiter        *list.Element   // in window.waiting
+	slotGranted   chan struct{}   // closed when the attempt gets a slot
 	prevWriteDone <-chan struct{} // writeDone of the previous attempt, or nil
 	writeDone     chan struct{}   // closed when the write is finished or skipped
 
@@ -188,82 +168,23 @@ type attempt struct {
 	outcome
 }
 
-// drain stops new attempts, and waits for the messages in flight or for the timeout.
-func (pc *publishChannel) drain(timeout <-chan struct{}) {
-	pc.mu.Lock()
-	pc.draining = true
-	pc.mu.Unlock()
-	for range cap(pc.slots) {
-		select {
-		case pc.slots <- struct{}{}:
-		case <-pc.closed:
-			return
-		case <-timeout:
-			return
-		}
+// start waits for a slot and starts the attempt. It returns false if ctx ends or the channel closes
+// first.
+func (a *attempt) start(ctx context.Context) bool {
+	pc := a.channel
+	pc.window.enqueue(a)
+	a.message.SignalEnqueued()
+	select {
+	case <-a.slotGranted:
+	case <-pc.closed:
+	case <-ctx.Done():
 	}
-}
-
-// startAttempt waits for a slot and starts an attempt. It returns nil if ctx ends or the channel
-// closes first. Messages are written in the order of the calls.
-func (pc *publishChannel) startAttempt(ctx context.Context, m *Message) *attempt {
-	a := &attempt{message: m, channel: pc, writeDone: make(chan struct{}), done: make(chan struct{})}
-	waiter := pc.acquireOrEnqueue(a)
-	m.SignalEnqueued()
-	if waiter != nil {
-		select {
-		case <-a.slotGranted:
-		case <-pc.closed:
-		case <-ctx.Done():
-		}
-		if !isClosed(a.slotGranted) && pc.cancelWait(a, waiter) {
-			return nil
-		}
+	if !isClosed(a.slotGranted) && pc.window.cancelWait(a) {
+		return false
 	}
-	a.body = bytes.Clone(m.Publishing.Body)
+	a.body = bytes.Clone(a.message.Publishing.Body)
 	go a.run(ctx)
-	return a
-}
-
-// acquireOrEnqueue gives an attempt a slot and returns nil. If no slot is available, it appends the
-// attempt to the waiting list and returns the list element.
-func (pc *publishChannel) acquireOrEnqueue(a *attempt) *list.Element {
-	pc.mu.Lock()
-	defer pc.mu.Unlock()
-	if !pc.draining {
-		select {
-		case pc.slots <- struct{}{}:
-			a.prevWriteDone, pc.lastWriteDone = pc.lastWriteDone, a.writeDone
-			return nil
-		default:
-		}
-	}
-	a.slotGranted = make(chan struct{})
-	return pc.waiting.PushBack(a)
-}
-
-// cancelWait removes an attempt from the waiting list. It returns false if the attempt has got a
-// slot in the meantime.
-func (pc *publishChannel) cancelWait(a *attempt, waiter *list.Element) bool {
-	pc.mu.Lock()
-	defer pc.mu.Unlock()
-	pc.waiting.Remove(waiter)
-	return !isClosed(a.slotGranted)
-}
-
-// releaseSlot hands a slot to the attempt that has waited longest, or frees the slot. The attempt
-// gets its position in the write order here, before its goroutine wakes, because goroutines do not
-// run in the order in which they are woken.
-func (pc *publishChannel) releaseSlot() {
-	pc.mu.Lock()
-	defer pc.mu.Unlock()
-	if pc.draining || pc.waiting.Len() == 0 {
-		<-pc.slots
-		return
-	}
-	a, _ := pc.waiting.Remove(pc.waiting.Front()).(*attempt)
-	a.prevWriteDone, pc.lastWriteDone = pc.lastWriteDone, a.writeDone
-	close(a.slotGranted)
+	return true
 }
 
 // run writes the message and waits for the confirm, even after the caller has given up. The slot
@@ -272,7 +193,7 @@ func (pc *publishChannel) releaseSlot() {
 func (a *attempt) run(ctx context.Context) {
 	pc := a.channel
 	defer func() {
-		pc.releaseSlot()
+		pc.window.release(a)
 		close(a.done)
 	}()
 	if size := int64(len(a.body)); size >= largeBody {
