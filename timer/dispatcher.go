@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -25,9 +26,16 @@ import (
 type dispatcher struct {
 	*Relay
 	claim claimFunc
-	// slots limits the number of claimed messages. Each holds a slot until its outcome is recorded.
+	// slots limits the number of claimed messages. Each holds a slot until its outcome is recorded,
+	// or until it has waited for the broker for publishTimeout.
 	slots    *semaphore.Weighted
 	outcomes chan outcome
+	senders  sync.WaitGroup
+	leases   sync.Map // from *rowKeys to the time.Time at which hold got them
+
+	// When the relay is told to stop, finishing lasts for another publishTimeout. Writing lasts half
+	// as long, so that the last messages have time for their confirms.
+	writing, finishing context.Context
 
 	mu sync.Mutex
 	// inFlight counts, by destination, the messages that await a confirm or were recently nacked.
@@ -61,7 +69,8 @@ func (d *dispatcher) congestedDestinations() []string {
 // A claimFunc reserves up to batchSize due timers or schedules for this relay. It returns their
 // messages, and the number of reserved rows. There can be fewer messages than rows, because
 // Recurring.SkipLate drops late messages. A claimFunc may skip the rows of congested destinations.
-type claimFunc func(ctx context.Context, congested []string) (batch []claimedTimer, rows int, err error)
+// It calls gotRow for each message, which restarts the timeout of ctx.
+type claimFunc func(ctx context.Context, d *dispatcher, gotRow func()) (batch []claimedTimer, rows int, err error)
 
 // A claimedTimer is a timer in the outbox table that this relay has reserved for sending.
 type claimedTimer struct {
@@ -71,22 +80,43 @@ type claimedTimer struct {
 	headersErr error // set if the stored headers are invalid because someone has edited the row
 }
 
-// An outcome is the result of an attempt to send a message.
+// An outcome is the result of an attempt to send a sequence of messages.
 type outcome struct {
-	claimedTimer
-	err error
+	sequence []claimedTimer
+	errs     []error // for each message
+	giveBack bool    // the messages with an error have not failed, but their turn has not come
+	recorded func()
 }
 
 // runDispatcher creates a dispatcher, and passes it to step repeatedly until ctx ends.
 // runDispatcher returns when all outcomes are recorded.
 func (r *Relay) runDispatcher(ctx context.Context, c claimFunc, step func(context.Context, *dispatcher) (time.Duration, error)) {
 	d := &dispatcher{Relay: r, claim: c, slots: semaphore.NewWeighted(maxInFlight), outcomes: make(chan outcome, maxInFlight), inFlight: map[string]int{}}
-	uncancelled := context.WithoutCancel(ctx)
-	go d.recordOutcomes(uncancelled)
-	r.loop(ctx, func(ctx context.Context) (time.Duration, error) { return step(ctx, d) })
-	// All slots are free once all outcomes are recorded. Acquire cannot fail with this context.
-	_ = d.slots.Acquire(uncancelled, maxInFlight)
-	close(d.outcomes)
+	d.writing, d.finishing = outlast(ctx, publishTimeout/2), outlast(ctx, publishTimeout)
+	recording := outlast(ctx, publishTimeout+databaseTimeout)
+	go func() {
+		defer close(d.outcomes)
+		r.loop(ctx, func(ctx context.Context) (time.Duration, error) { return step(ctx, d) })
+		d.senders.Wait()
+	}()
+	for renew := time.Tick(renewInterval); ; {
+		select {
+		case <-renew:
+			d.renewLeases(d.writing)
+		case first, open := <-d.outcomes:
+			if !open {
+				return
+			}
+			d.recordOutcomes(recording, first)
+		}
+	}
+}
+
+// outlast returns a context that ends the given time after ctx.
+func outlast(ctx context.Context, by time.Duration) context.Context {
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	context.AfterFunc(ctx, func() { time.AfterFunc(by, cancel) })
+	return longer
 }
 
 // publishOnTime publishes messages at the moment they fall due. It calls untilNext to learn how
@@ -136,17 +166,14 @@ func (d *dispatcher) publishDue(ctx context.Context) (claimed int, took time.Dur
 			return claimed, took, err
 		}
 		begun := time.Now()
-		// Cancelling a claim midway could leave claimed timers unsent, so ignore the end of ctx.
-		claiming, cancel := context.WithTimeout(context.WithoutCancel(ctx), databaseTimeout)
-		batch, rows, err := d.claim(claiming, d.congestedDestinations())
-		cancel()
+		batch, rows, err := d.claimBatch()
 		took = time.Since(begun)
 		d.slots.Release(int64(batchSize - len(batch)))
 		for _, c := range batch {
 			d.addInFlight(c.Destination, 1)
 		}
 		for _, sequence := range splitIntoSequences(batch) {
-			go d.send(context.WithoutCancel(ctx), sequence)
+			d.senders.Go(func() { d.send(sequence) })
 		}
 		claimed += rows
 		if err != nil || rows < batchSize {
@@ -155,9 +182,22 @@ func (d *dispatcher) publishDue(ctx context.Context) (claimed int, took time.Dur
 	}
 }
 
+// claimBatch claims once, and gives up only if the database is silent or the relay must stop.
+// Cancelling a claim midway can leave claimed timers unsent until their leases end.
+func (d *dispatcher) claimBatch() (batch []claimedTimer, rows int, err error) {
+	ctx, cancel := context.WithCancel(d.finishing)
+	defer cancel()
+	silence := time.AfterFunc(databaseTimeout, cancel)
+	batch, rows, err = d.claim(ctx, d, func() { silence.Reset(databaseTimeout) })
+	if !silence.Stop() && err != nil {
+		err = fmt.Errorf("no answer from the database for %v: %w", databaseTimeout, err)
+	}
+	return batch, rows, err
+}
+
 func (r *Relay) newClaimFunc(statement string) claimFunc {
-	statement = r.timers.inSchema(statement)
-	return func(ctx context.Context, _ []string) (batch []claimedTimer, rows int, err error) {
+	statement, renew := r.timers.inSchema(statement), r.timers.inSchema(renewSlowClaimSQL)
+	return func(ctx context.Context, _ *dispatcher, gotRow func()) (batch []claimedTimer, rows int, err error) {
 		conn, err := r.pool.acquire(ctx)
 		if err != nil {
 			return nil, 0, err
@@ -166,9 +206,10 @@ func (r *Relay) newClaimFunc(statement string) claimFunc {
 		var together pgx.Batch // one round trip, and one transaction
 		together.Queue(forceIndexScanSQL)
 		together.Queue(statement).Query(func(rows pgx.Rows) (err error) {
-			batch, err = collectClaimed(rows, nil)
+			batch, err = collectClaimed(rows, gotRow)
 			return err
 		})
+		together.Queue(renew)
 		if err := conn.SendBatch(ctx, &together).Close(); err != nil {
 			return nil, 0, err // the commit can fail after the rows have come
 		}
@@ -177,11 +218,9 @@ func (r *Relay) newClaimFunc(statement string) claimFunc {
 }
 
 // collectClaimed reads rows that have the columns of messageColumnsSQL.
-func collectClaimed(rows pgx.Rows, err error) ([]claimedTimer, error) {
-	if err != nil {
-		return nil, err
-	}
+func collectClaimed(rows pgx.Rows, gotRow func()) ([]claimedTimer, error) {
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (claimedTimer, error) {
+		gotRow()
 		var (
 			destination, key, id, contentType string
 			object, body                      []byte
@@ -204,44 +243,60 @@ func collectClaimed(rows pgx.Rows, err error) ([]claimedTimer, error) {
 	})
 }
 
-// finalNack is a publish option that returns the first nack as an error, so that the relay retries
-// with its own backoff. If one of a destination's queues is full, each quick retry by the publisher
-// would put a duplicate into the other queues.
-var finalNack = inside.Of(new(ladder.Ladder)).FinalNack()
-
-// send publishes the timers in the given order, and reports each outcome.
-func (d *dispatcher) send(ctx context.Context, sequence []claimedTimer) {
-	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
-	defer cancel()
-	if c := sequence[0]; len(sequence) == 1 {
-		err := c.headersErr
-		if err == nil {
-			err = d.publisher.PublishAt(ctx, c.Destination, c.At, c.Publishing, finalNack, toExchanges)
-		}
-		d.reportOutcome(c, err)
-		return
+// send publishes a sequence, and reports the outcome. After publishTimeout, the sequence makes room
+// for other timers: its unwritten messages go back to the database, and it frees its slots. Its
+// written messages go on waiting for their confirms, because another attempt would duplicate them.
+func (d *dispatcher) send(sequence []claimedTimer) {
+	var rows rowKeys
+	for _, c := range sequence {
+		rows.add(c.Destination, c.key, c.Publishing.MessageId)
 	}
-	messages, errs := make([]ladder.Message, len(sequence)), make([]error, len(sequence))
+	release, freeSlots := d.hold(rows), sync.OnceFunc(func() { d.slots.Release(int64(len(sequence))) })
+	defer time.AfterFunc(publishTimeout, freeSlots).Stop()
+	errs := d.publish(sequence)
+	first := cmp.Or(errs...)
+	outOfTime := errors.Is(first, inside.Of(largestLadder).ErrBacklog()) || errors.Is(first, context.Canceled)
+	o := outcome{sequence, errs, outOfTime && isUnwritten(first), func() { release(); freeSlots() }}
+	for i, c := range sequence {
+		d.reportOutcome(c, errs[i], o.giveBack)
+	}
+	d.outcomes <- o
+}
+
+func isUnwritten(err error) bool {
+	failed, ok := errors.AsType[*ladder.PublishError](err)
+	return ok && failed.Attempts == 0
+}
+
+// publish sends the timers in the given order, and returns an error or nil for each. The first nack
+// is an error, so that the relay retries with its own backoff. If one of a destination's queues is
+// full, each quick retry by the publisher would put a duplicate into the other queues.
+func (d *dispatcher) publish(sequence []claimedTimer) []error {
+	if err := sequence[0].headersErr; err != nil {
+		return []error{err} // such a timer is alone in its sequence
+	}
+	ctx, cancel := context.WithTimeout(d.writing, publishTimeout)
+	defer cancel()
+	messages := make([]ladder.Message, len(sequence))
 	for i, c := range sequence {
 		messages[i] = c.Message
 	}
-	err := d.publisher.PublishBatch(ctx, messages, finalNack, toExchanges)
+	err := d.publisher.PublishBatch(ctx, messages, toExchanges, inside.Of(largestLadder).ForRelay(d.finishing.Done()))
+	errs := slices.Repeat([]error{err}, len(sequence))
 	if batch, ok := errors.AsType[*ladder.BatchError](err); ok {
+		clear(errs) // the messages that are not in batch.Failed were confirmed
 		for _, failed := range batch.Failed {
 			errs[failed.Index] = failed.Err
 		}
-		err = nil // the messages that are not in batch.Failed were confirmed
 	}
-	for i, c := range sequence {
-		d.reportOutcome(c, cmp.Or(err, errs[i]))
-	}
+	return errs
 }
 
-func (d *dispatcher) reportOutcome(c claimedTimer, err error) {
-	if err != nil {
-		d.observer.TimerFailed(c.Destination, err)
-	} else {
+func (d *dispatcher) reportOutcome(c claimedTimer, err error, giveBack bool) {
+	if err == nil {
 		d.observer.TimerSent(c.Destination, time.Since(c.At))
+	} else if !giveBack {
+		d.observer.TimerFailed(c.Destination, err)
 	}
 	if destination := c.Destination; errors.Is(err, ladder.ErrNacked) {
 		// Keep counting the message for a while, so that a destination with a full queue stays
@@ -250,66 +305,68 @@ func (d *dispatcher) reportOutcome(c claimedTimer, err error) {
 	} else {
 		d.addInFlight(destination, -1)
 	}
-	d.outcomes <- outcome{c, err}
 }
 
-// recordOutcomes writes outcomes to the database in batches. It deletes confirmed messages from the
+// recordOutcomes writes a batch of outcomes to the database. It deletes confirmed messages from the
 // outbox, and schedules another attempt for the others.
-func (d *dispatcher) recordOutcomes(ctx context.Context) {
-	for first := range d.outcomes {
-		time.Sleep(outcomeFlushDelay)
-		var sent, failed outcomeColumns
-		add := func(o outcome) {
-			if o.err == nil {
-				sent.add(o)
-				return
+func (d *dispatcher) recordOutcomes(ctx context.Context, first outcome) {
+	time.Sleep(outcomeFlushDelay)
+	outcomes := []outcome{first}
+	for range len(d.outcomes) {
+		outcomes = append(outcomes, <-d.outcomes)
+	}
+	var sent rowKeys
+	var unsent unsentColumns
+	var logOnce sync.Once
+	for _, o := range outcomes {
+		defer o.recorded()
+		jitter := rand.Float64()
+		for i, c := range o.sequence {
+			switch err := o.errs[i]; {
+			case err == nil:
+				sent.add(c.Destination, c.key, c.Publishing.MessageId)
+			case o.giveBack:
+				unsent.add(c, "", math.MaxInt32, jitter)
+			default:
+				logOnce.Do(func() { d.logFailure(ctx, c, err) })
+				if !isUnwritten(err) {
+					jitter = rand.Float64()
+				}
+				unsent.add(c, err.Error(), maxAttemptsFor(err), jitter)
 			}
-			if len(failed.ids) == 0 {
-				d.logFailure(ctx, o)
-			}
-			failed.add(o)
 		}
-		add(first)
-		for range len(d.outcomes) {
-			add(<-d.outcomes)
-		}
-		if len(sent.ids) > 0 {
-			d.execWithRetry(ctx, deleteSentSQL, sent.destinations, sent.keys, sent.ids)
-		}
-		if len(failed.ids) > 0 {
-			d.execWithRetry(ctx, recordFailedSQL, failed.destinations, failed.keys, failed.ids, failed.errors, failed.maxAttempts)
-		}
-		d.slots.Release(int64(len(sent.ids) + len(failed.ids)))
+	}
+	if len(sent.ids) > 0 {
+		d.execWithRetry(ctx, deleteSentSQL, sent.destinations, sent.keys, sent.ids)
+	}
+	if len(unsent.ids) > 0 {
+		d.execWithRetry(ctx, recordUnsentSQL, unsent.destinations, unsent.keys, unsent.ids, unsent.errors, unsent.maxAttempts, unsent.jitters)
 	}
 }
 
-func (d *dispatcher) logFailure(ctx context.Context, o outcome) {
-	details := []any{"destination", o.Destination, "key", o.key, "message_id", o.Publishing.MessageId, "error", o.err}
-	if maxAttemptsFor(o.err) == 1 {
+func (d *dispatcher) logFailure(ctx context.Context, c claimedTimer, err error) {
+	details := []any{"destination", c.Destination, "key", c.key, "message_id", c.Publishing.MessageId, "error", err}
+	if maxAttemptsFor(err) == 1 {
 		d.logger.ErrorContext(ctx, "timer relay: a timer is unsendable: see `ladder timers list --unsendable`", details...)
 		return
 	}
 	d.logger.WarnContext(ctx, "timer relay: publishing failed, retrying", details...)
 }
 
-// outcomeColumns contains outcomes as one array for each column, which is how deleteSentSQL and
-// recordFailedSQL take them.
-type outcomeColumns struct {
-	destinations, keys, ids, errors []string
-	maxAttempts                     []int32
+// unsentColumns has the arguments of recordUnsentSQL.
+type unsentColumns struct {
+	rowKeys
+	errors      []string
+	maxAttempts []int32
+	jitters     []float64
 }
 
 const maxErrorBytes = 1000
 
-func (c *outcomeColumns) add(o outcome) {
-	c.destinations = append(c.destinations, o.Destination)
-	c.keys = append(c.keys, o.key)
-	c.ids = append(c.ids, o.Publishing.MessageId)
-	if o.err != nil {
-		text := o.err.Error()
-		c.errors = append(c.errors, strings.ToValidUTF8(strings.ReplaceAll(text[:min(len(text), maxErrorBytes)], "\x00", ""), ""))
-		c.maxAttempts = append(c.maxAttempts, maxAttemptsFor(o.err))
-	}
+func (u *unsentColumns) add(c claimedTimer, reason string, maxAttempts int32, jitter float64) {
+	u.rowKeys.add(c.Destination, c.key, c.Publishing.MessageId)
+	u.errors = append(u.errors, strings.ToValidUTF8(strings.ReplaceAll(reason[:min(len(reason), maxErrorBytes)], "\x00", ""), ""))
+	u.maxAttempts, u.jitters = append(u.maxAttempts, maxAttempts), append(u.jitters, jitter)
 }
 
 // maxAttemptsFor returns how many attempts a message gets in total if it fails with err.

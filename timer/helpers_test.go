@@ -107,18 +107,20 @@ func (s *site) spread(delay, apart time.Duration) time.Time {
 	return due
 }
 
-// relay runs a relay until the test ends.
-func (s *site) relay(publisher *ladder.Publisher, config timer.RelayConfig) {
+// relay runs a relay until the test ends or calls stop.
+func (s *site) relay(publisher *ladder.Publisher, config timer.RelayConfig) (stop func()) {
 	s.Helper()
 	relay, err := s.timers.NewRelay(s.pool, publisher, config)
 	require.NoError(s, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- relay.Run(ctx) }()
-	s.Cleanup(func() {
+	stop = sync.OnceFunc(func() {
 		cancel()
 		require.NoError(s, <-done)
 	})
+	s.Cleanup(stop)
+	return stop
 }
 
 // A mailbox collects the messages of a consumer.

@@ -48,7 +48,8 @@ const (
 )
 
 // lockDueTimersSQL returns a query that locks up to 500 timers that satisfy the condition isDue,
-// and selects their ctids. Its parts are:
+// and selects their ctids. due names the column in which the rows of a group have the same time.
+// The query's parts are:
 //
 //   - "candidates" lists the due timers in order. Only one row of each group is used, so that the
 //     group's first message is looked up only once.
@@ -60,20 +61,20 @@ const (
 //   - "cut" finds the group of that extra row. That group does not fit, so it is left for the next
 //     claim. A group is split only if it is larger than a whole batch, which can happen if several
 //     transactions get the same due time.
-func lockDueTimersSQL(isDue string) string {
+func lockDueTimersSQL(table, due, isDue string) string {
 	return `
 WITH picked AS MATERIALIZED (
     SELECT row_number() OVER (ROWS UNBOUNDED PRECEDING) AS n, head, member FROM (
-        SELECT ctid AS found, due AS head_due, ` + inGroupSQL + ` AS grouped,
-            max(due) FILTER (WHERE ` + inGroupSQL + `) OVER (ORDER BY due ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS last_group
-        FROM ladder.timers WHERE ` + isDue + `
+        SELECT ctid AS found, ` + due + ` AS head_due, ` + inGroupSQL + ` AS grouped,
+            max(` + due + `) FILTER (WHERE ` + inGroupSQL + `) OVER (ORDER BY ` + due + ` ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS last_group
+        FROM ` + table + ` WHERE ` + isDue + `
     ) AS candidates, LATERAL (
-        SELECT ctid AS head FROM ladder.timers WHERE ctid = CASE WHEN grouped
-            THEN (SELECT ctid FROM ladder.timers WHERE due = head_due AND ` + inGroupSQL + ` ORDER BY ` + groupOrderSQL + ` LIMIT 1) ELSE found END
-        AND due IS NOT DISTINCT FROM head_due FOR UPDATE SKIP LOCKED
+        SELECT ctid AS head FROM ` + table + ` WHERE ctid = CASE WHEN grouped
+            THEN (SELECT ctid FROM ` + table + ` WHERE ` + due + ` = head_due AND ` + inGroupSQL + ` ORDER BY ` + groupOrderSQL + ` LIMIT 1) ELSE found END
+        AND ` + due + ` IS NOT DISTINCT FROM head_due FOR UPDATE SKIP LOCKED
     ) AS heads, LATERAL (
         SELECT head AS member WHERE NOT grouped UNION ALL
-        SELECT * FROM (SELECT ctid FROM ladder.timers WHERE grouped AND due = head_due AND ` + inGroupSQL + ` FOR UPDATE SKIP LOCKED) AS whole
+        SELECT * FROM (SELECT ctid FROM ` + table + ` WHERE grouped AND ` + due + ` = head_due AND ` + inGroupSQL + ` FOR UPDATE SKIP LOCKED) AS whole
     ) AS members WHERE NOT grouped OR head_due IS DISTINCT FROM last_group LIMIT 501
 ), cut AS (SELECT head FROM picked WHERE n = 501 EXCEPT SELECT head FROM picked WHERE n = 1)
 SELECT member FROM picked WHERE n <= 500 AND head NOT IN (SELECT head FROM cut)`
@@ -94,7 +95,7 @@ func splitIntoSequences(batch []claimedTimer) (sequences [][]claimedTimer) {
 		due         int64
 	}
 	indexes := map[name]int{}
-	for i, c := range batch {
+	for _, c := range batch {
 		if c.Publishing.MessageId[uuidVersionIndex] == groupUUIDVersion && c.headersErr == nil {
 			group := name{c.Destination, c.dueMicros}
 			if exchange, _ := splitDestination(c.Destination); exchange != "" {
@@ -106,7 +107,7 @@ func splitIntoSequences(batch []claimedTimer) (sequences [][]claimedTimer) {
 			}
 			indexes[group] = len(sequences)
 		}
-		sequences = append(sequences, batch[i:i+1:i+1])
+		sequences = append(sequences, []claimedTimer{c})
 	}
 	for _, index := range indexes {
 		slices.SortFunc(sequences[index], func(a, b claimedTimer) int {

@@ -58,12 +58,11 @@ func (t *Timers) NewRelay(pool *pgxpool.Pool, publisher *ladder.Publisher, confi
 
 const (
 	batchSize = 500 // must match the LIMIT of the statements that claim timers
-	// maxInFlight limits the messages that each of the relay's publishing loops has in flight. A
-	// message that the broker does not answer stays in flight for publishTimeout.
+	// maxInFlight is the number of slots for each of the relay's publishing loops.
 	maxInFlight = 2000
 
 	databaseTimeout = 10 * time.Second
-	publishTimeout  = 10 * time.Second // well below the 30 s after which other relays may take the message over
+	publishTimeout  = 10 * time.Second // how long a claimed message may wait to be written
 
 	// outcomeFlushDelay is how long publish results are collected, to record them with one
 	// statement.
@@ -88,22 +87,21 @@ const (
 // scans down. claimRecentSQL runs often, so it avoids most of these entries by reading only the
 // timers that fell due in the last ten seconds.
 var (
-	claimRecentSQL = deleteTimersSQL + lockDueTimersSQL(`due <= now() AND due > now() - interval '10 s'`) + moveToOutboxSQL
-	claimOldSQL    = deleteTimersSQL + lockDueTimersSQL(`due <= now() - interval '10 s'`) + moveToOutboxSQL
+	claimRecentSQL = deleteTimersSQL + lockDueTimersSQL("ladder.timers", "due", `due <= now() AND due > now() - interval '10 s'`) + moveToOutboxSQL
+	claimOldSQL    = deleteTimersSQL + lockDueTimersSQL("ladder.timers", "due", `due <= now() - interval '10 s'`) + moveToOutboxSQL
+
+	// claimRetriesSQL claims messages that have failed or were given back, and those of relays that died.
+	claimRetriesSQL = `
+UPDATE ladder.outbox SET retry_at = ` + leaseSQL + `, attempts = attempts + 1 WHERE ctid = ANY (ARRAY (` +
+		lockDueTimersSQL("ladder.outbox", "retry_at", `retry_at > '-infinity' AND retry_at <= now()`) + `))` + returningMessageSQL
 )
 
 const (
 	deleteTimersSQL = `
 WITH gone AS (DELETE FROM ladder.timers WHERE ctid = ANY (ARRAY (`
 	moveToOutboxSQL = `)) RETURNING ` + timerColumnsSQL + `)
-INSERT INTO ladder.outbox (` + timerColumnsSQL + `, retry_at) SELECT ` + timerColumnsSQL + `, clock_timestamp() + interval '30 s' FROM gone` + returningMessageSQL
+INSERT INTO ladder.outbox (` + timerColumnsSQL + `, retry_at) SELECT ` + timerColumnsSQL + `, ` + leaseSQL + ` FROM gone` + returningMessageSQL
 	timerColumnsSQL = `destination, key, due, message_id, content_type, headers, body`
-
-	// claimRetriesSQL claims messages that could not be sent, and those of relays that died.
-	claimRetriesSQL = `
-UPDATE ladder.outbox SET retry_at = clock_timestamp() + interval '30 s', attempts = attempts + 1
-WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.outbox WHERE retry_at > '-infinity' AND retry_at <= now()
-    ORDER BY retry_at LIMIT 500 FOR UPDATE SKIP LOCKED))` + returningMessageSQL
 
 	returningMessageSQL = `
 RETURNING ` + messageColumnsSQL
@@ -128,19 +126,21 @@ AND retry_at > clock_timestamp() + greatest(interval '30 s', power(2, least(atte
 
 // Statements that record the result of a publish.
 const (
-	deleteSentSQL = `
-DELETE FROM ladder.outbox AS o USING unnest($1::text[], $2::text[], $3::text[]) AS sent (destination, key, message_id)
-WHERE o.destination = sent.destination AND o.key = sent.key AND o.message_id = sent.message_id::uuid`
+	deleteSentSQL = `DELETE FROM ladder.outbox WHERE ` + hasRowKeySQL
 
-	// recordFailedSQL doubles the retry delay with each attempt, from one second to about an hour.
+	// recordUnsentSQL doubles the retry delay with each attempt, from one second to about an hour.
 	// The delay has jitter, so that messages refused by a full queue are not all retried together.
 	// After the last attempt, retry_at is set to -infinity, which means that the timer is
 	// unsendable. Relays of older releases treat that value as due, so they still send the timer
 	// after a downgrade.
-	recordFailedSQL = `
-UPDATE ladder.outbox AS o SET error = failed.error, retry_at = CASE WHEN o.attempts >= failed.last THEN '-infinity'
-    ELSE clock_timestamp() + power(2, least(o.attempts - 1, 12)) * (1 - random() / 2) * interval '1 s' END
-FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::int[]) AS failed (destination, key, message_id, error, last)
+	//
+	// A message without an error is given back: it is due at once, and its backoff does not grow. The
+	// unwritten messages of a sequence have the same jitter, so that they remain a group.
+	recordUnsentSQL = `
+UPDATE ladder.outbox AS o SET error = coalesce(nullif(failed.error, ''), o.error), attempts = o.attempts - (failed.error = '' AND o.attempts > 1)::int,
+    retry_at = CASE WHEN failed.error = '' THEN now() - failed.jitter * interval '1 s' WHEN o.attempts >= failed.last THEN '-infinity'
+    ELSE now() + power(2, least(o.attempts - 1, 12)) * (1 - failed.jitter / 2) * interval '1 s' END
+FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::int[], $6::float8[]) AS failed (destination, key, message_id, error, last, jitter)
 WHERE o.destination = failed.destination AND o.key = failed.key AND o.message_id = failed.message_id::uuid`
 )
 
@@ -158,8 +158,8 @@ DELETE FROM ladder.handled WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.hand
     ORDER BY seen LIMIT ` + strconv.Itoa(pruneBatchSize) + `))`
 
 // Run publishes the messages of timers and recurring schedules until ctx ends. Run then finishes
-// sending the messages in progress, and returns nil. Finishing takes up to 30 seconds if the broker
-// or the database does not answer. Run survives outages of both.
+// sending the messages in progress, or leaves them to other relays, and returns nil. Finishing takes
+// up to 30 seconds if the broker or the database does not answer. Run survives outages of both.
 //
 // Start Run after the consumers have bound their queues. Otherwise the first messages can be
 // unroutable, and end up in the parking queue. Wait for Run to return before you close the pool and

@@ -42,7 +42,7 @@ FROM (SELECT NULL::timestamptz, NULL::timestamptz) AS missing (span_from, span_f
 const beginSQL = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '10s'`
 
 // claimRunsSQL advances schedules and inserts their runs into the outbox. The arguments are the
-// slices of dueSchedules. The statement returns only ids, because sending large bodies to a frozen
+// slices of dueSchedules. The statement returns only keys, because sending large bodies to a frozen
 // relay would block the server, and the idle timeout of beginSQL would never fire.
 const claimRunsSQL = `
 WITH advanced AS (
@@ -52,11 +52,10 @@ WITH advanced AS (
     RETURNING r.destination, a.run, a.due, a.next, r.content_type, r.headers || a.headers::jsonb AS headers, r.body
 )
 INSERT INTO ladder.outbox (` + timerColumnsSQL + `, retry_at)
-SELECT destination, run, due, gen_random_uuid(), content_type, headers, body, clock_timestamp() + interval '30 s'
-FROM advanced WHERE due < next RETURNING message_id::text`
+SELECT destination, run, due, gen_random_uuid(), content_type, headers, body, ` + leaseSQL + `
+FROM advanced WHERE due < next RETURNING destination, key, message_id::text`
 
-const claimedRunsSQL = `SELECT ` + messageColumnsSQL + ` FROM ladder.outbox
-WHERE (destination, key) IN (SELECT * FROM unnest($1::text[], $2::text[])) AND message_id = ANY ($3::text[]::uuid[])`
+const claimedRunsSQL = `SELECT ` + messageColumnsSQL + ` FROM ladder.outbox WHERE ` + hasRowKeySQL
 
 // dueSchedules holds schedules and their runs as parallel slices. If SkipLate has left a schedule
 // with no run to send, its due and next times are equal.
@@ -95,16 +94,17 @@ func (s *scheduler) untilNextRun(ctx context.Context) (wait time.Duration, err e
 
 // claim advances a batch of due schedules and adds their runs to the outbox, in one transaction. If
 // claim fails after the commit, the runs stay in the outbox, and are retried after 30 seconds.
-func (s *scheduler) claim(ctx context.Context, congested []string) (batch []claimedTimer, taken int, err error) {
+func (s *scheduler) claim(ctx context.Context, d *dispatcher, gotRow func()) (batch []claimedTimer, taken int, err error) {
 	var due dueSchedules
-	var ids []string
+	var runs rowKeys
 	err = pgx.BeginTxFunc(ctx, s.pool, pgx.TxOptions{BeginQuery: beginSQL}, func(tx pgx.Tx) error {
-		if due, err = s.lockDue(ctx, tx, congested); err != nil || len(due.keys) == 0 {
+		if due, err = s.lockDue(ctx, tx, d.congestedDestinations()); err != nil || len(due.keys) == 0 {
 			return err
 		}
 		rows, err := tx.Query(ctx, s.timers.inSchema(claimRunsSQL), due.destinations, due.keys, due.runKeys, due.headers, due.due, due.next)
 		if err == nil {
-			ids, err = pgx.CollectRows(rows, pgx.RowTo[string])
+			var destination, key, id string
+			_, err = pgx.ForEachRow(rows, []any{&destination, &key, &id}, func() error { runs.add(destination, key, id); return nil })
 		}
 		return err
 	})
@@ -112,8 +112,12 @@ func (s *scheduler) claim(ctx context.Context, congested []string) (batch []clai
 		return nil, 0, err
 	}
 	s.reportSkipped(ctx, due)
-	if len(ids) > 0 {
-		batch, err = collectClaimed(s.pool.Query(ctx, s.timers.inSchema(claimedRunsSQL), due.destinations, due.runKeys, ids))
+	if len(runs.ids) > 0 {
+		defer d.hold(runs)()
+		var rows pgx.Rows
+		if rows, err = s.pool.Query(ctx, s.timers.inSchema(claimedRunsSQL), runs.destinations, runs.keys, runs.ids); err == nil {
+			batch, err = collectClaimed(rows, gotRow)
+		}
 	}
 	return batch, len(due.keys), err
 }

@@ -9,6 +9,7 @@ package confirm
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -27,15 +28,8 @@ var (
 )
 
 // ErrBacklog means that time ran out while a message waited behind others on a working channel. It
-// matches session.ErrNotConnected, for which programs test.
-var ErrBacklog error = backlogError{}
-
-type backlogError struct{}
-
-func (backlogError) Unwrap() error { return session.ErrNotConnected }
-func (backlogError) Error() string {
-	return "ladder: not sent because of a backlog: messages are published faster than the broker confirms them"
-}
+// wraps session.ErrNotConnected, for which programs test, but leaves out that error's text.
+var ErrBacklog = fmt.Errorf("ladder: not sent because of a backlog: messages are published faster than the broker confirms them%.0w", session.ErrNotConnected)
 
 // A Message is a message to send, and the state of sending it.
 type Message struct {
@@ -48,6 +42,9 @@ type Message struct {
 	Setup Setup
 	// NackIsFinal makes Send return the first ErrNacked instead of trying again until ctx ends.
 	NackIsFinal bool
+	// LingerUntil, if not nil, lets a written message wait for its confirm after ctx has ended. The
+	// wait ends when LingerUntil is closed, or no earlier message was answered for stallTimeout.
+	LingerUntil <-chan struct{}
 	// OwnChannel sends the message on a channel that has one message in flight at a time, so that a
 	// refusal affects no other message. Send sets OwnChannel if the message may have caused the
 	// broker to close a channel.

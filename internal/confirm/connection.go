@@ -22,6 +22,7 @@ type connection struct {
 	session        *session.Session
 	config         Config
 	limits         knownLimits
+	progress       progress
 	lastResponseAt atomic.Int64 // when the broker last answered, in nanoseconds since 1970
 	largeBytes     atomic.Int64 // the total size of the large bodies in flight; see largeBody
 	maxChannels    int

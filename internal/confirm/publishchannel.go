@@ -42,7 +42,7 @@ type publishChannel struct {
 	// unconfirmed counts the messages that were written, but neither acked nor nacked. If the
 	// broker closes the channel, only these messages can be the cause.
 	unconfirmed atomic.Int64
-	stalled     atomic.Bool // a message has waited longer than stallTimeout
+	stalled     atomic.Bool // a write has not advanced for stallTimeout
 
 	opened   chan struct{}
 	channel  *amqp.Channel // set before pc.opened is closed
@@ -105,7 +105,7 @@ func (pc *publishChannel) run() {
 func (pc *publishChannel) openChannel() (refused <-chan *amqp.Error, err error) {
 	answered := make(chan struct{})
 	defer close(answered)
-	go pc.awaitResponse(answered, nil)
+	go pc.awaitResponse(answered, pc.progress.add(), nil)
 	if pc.channel, refused, err = pc.session.OpenChannel(); err != nil {
 		return nil, err
 	}
@@ -130,14 +130,33 @@ const (
 )
 
 func (pc *publishChannel) send(ctx context.Context, m *Message) outcome {
-	a := &attempt{message: m, channel: pc, slotGranted: make(chan struct{}), writeDone: make(chan struct{}), done: make(chan struct{})}
-	if !a.start(ctx) {
+	a := &attempt{
+		message: m, channel: pc,
+		slotGranted: make(chan struct{}), writeDone: make(chan struct{}), stalled: make(chan struct{}), done: make(chan struct{}),
+	}
+	pc.window.enqueue(a)
+	m.SignalEnqueued()
+	select {
+	case <-a.slotGranted:
+	case <-pc.closed:
+	case <-ctx.Done():
+	}
+	if pc.window.cancelWait(a) {
 		return unsent
 	}
-	if !awaitClosed(a.done, ctx.Done()) {
-		if a.claimed.CompareAndSwap(false, true) {
-			return unsent
+	a.body = bytes.Clone(m.Publishing.Body)
+	go a.run(ctx)
+	if !awaitClosed(a.done, ctx.Done()) && a.claimed.CompareAndSwap(false, true) {
+		return unsent
+	}
+	if m.LingerUntil != nil {
+		select {
+		case <-a.done:
+		case <-a.stalled:
+		case <-m.LingerUntil:
 		}
+	}
+	if !isClosed(a.done) {
 		m.Attempts++
 		return abandoned
 	}
@@ -157,6 +176,8 @@ type attempt struct {
 	slotGranted   chan struct{}   // closed when the attempt gets a slot
 	prevWriteDone <-chan struct{} // writeDone of the previous attempt, or nil
 	writeDone     chan struct{}   // closed when the write is finished or skipped
+	written       *list.Element   // in connection.progress
+	stalled       chan struct{}   // closed when the write has not advanced for stallTimeout
 
 	// claimed is set by the attempt right before the write, or by the caller of send when that
 	// caller gives up. If the caller is first, the message is not written.
@@ -166,25 +187,6 @@ type attempt struct {
 	routingKey string        // from Path.Stamp
 	writtenAt  time.Time
 	outcome
-}
-
-// start waits for a slot and starts the attempt. It returns false if ctx ends or the channel closes
-// first.
-func (a *attempt) start(ctx context.Context) bool {
-	pc := a.channel
-	pc.window.enqueue(a)
-	a.message.SignalEnqueued()
-	select {
-	case <-a.slotGranted:
-	case <-pc.closed:
-	case <-ctx.Done():
-	}
-	if !isClosed(a.slotGranted) && pc.window.cancelWait(a) {
-		return false
-	}
-	a.body = bytes.Clone(a.message.Publishing.Body)
-	go a.run(ctx)
-	return true
 }
 
 // run writes the message and waits for the confirm, even after the caller has given up. The slot
@@ -204,7 +206,7 @@ func (a *attempt) run(ctx context.Context) {
 	if confirm == nil {
 		return
 	}
-	pc.awaitResponse(confirm.Done(), a.message)
+	pc.awaitResponse(confirm.Done(), a.written, a)
 	if !isClosed(confirm.Done()) {
 		return // the session has ended, which amqp091-go reports before it closes the channels
 	}
@@ -259,7 +261,9 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 	a.outcome = channelClosed
 	if err != nil {
 		pc.session.Drop(err)
+		return nil
 	}
+	a.written = pc.progress.add()
 	return confirm
 }
 
@@ -285,24 +289,32 @@ func (a *attempt) claimRoute(ctx context.Context) (exchange, key string, ok bool
 	return "", "", false
 }
 
-// awaitResponse waits for the broker's answer, and drops the session if that takes too long. m is
-// the message that waits for its confirm, or nil while the channel opens.
+// awaitResponse waits for the broker's answer, and drops the session if that takes too long. a is
+// the attempt that waits for its confirm, or nil while the channel opens.
 //
-// If m has a fallback route (its exchange is optional), the session is dropped after the first
-// stallTimeout. Such a message must not reach its queue much later, and only closing the connection
-// cancels a stalled publish.
-func (pc *publishChannel) awaitResponse(answered <-chan struct{}, m *Message) {
-	optional := m != nil && m.Setup.Exchange(m.Exchange).Optional
+// If the message has a fallback route (its exchange is optional), the session is dropped after the
+// first stallTimeout. Such a message must not reach its queue much later, and only closing the
+// connection cancels a stalled publish.
+func (pc *publishChannel) awaitResponse(answered <-chan struct{}, write *list.Element, a *attempt) {
+	defer pc.progress.remove(write)
+	optional := a != nil && a.message.Setup.Exchange(a.message.Exchange).Optional
 	if !optional {
 		pc.awaitTransfer(answered)
 	}
-	for waited := time.Duration(0); ; {
+	for wait, waited := stallTimeout, time.Duration(0); ; {
 		select {
 		case <-answered:
 			return
 		case <-pc.session.Done():
 			return
-		case <-time.After(stallTimeout):
+		case <-time.After(wait):
+		}
+		if wait = pc.progress.untilStall(write); wait > 0 && !optional {
+			continue
+		}
+		wait = stallTimeout
+		if a != nil && !isClosed(a.stalled) {
+			close(a.stalled)
 		}
 		if pc.blockedErr() != nil && !optional {
 			waited = 0
@@ -312,13 +324,13 @@ func (pc *publishChannel) awaitResponse(answered <-chan struct{}, m *Message) {
 		waited += stallTimeout
 		if !pc.stalled.Swap(true) {
 			attributes := pc.session.LogAttributes("exchange", pc.exchange, "waited", waited.String())
-			if m != nil {
-				attributes = session.WithHelp(m.Setup, attributes...)
+			if a != nil {
+				attributes = session.WithHelp(a.message.Setup, attributes...)
 			}
 			pc.config.Logger.Warn("ladder: exchange does not answer", attributes...)
 		}
 		if optional {
-			m.Path.Avoid(fmt.Errorf("no confirm for %v", waited))
+			a.message.Path.Avoid(fmt.Errorf("no confirm for %v", waited))
 		}
 		if optional || time.Since(time.Unix(0, pc.lastResponseAt.Load())) >= stallTimeout || waited >= channelStallTimeout {
 			pc.session.Leave(fmt.Errorf("exchange %q has confirmed nothing for %v", pc.exchange, waited))

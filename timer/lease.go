@@ -1,0 +1,51 @@
+package timer
+
+import (
+	"context"
+	"time"
+)
+
+// A claim gives a relay a lease on rows of the outbox table: until their retry_at, no relay claims
+// them again. A relay renews the leases of messages that wait for a slow broker or database.
+const (
+	// leaseSQL must not exceed 30 seconds, or resetRetryTimesSQL would end the lease. The subquery
+	// gives all rows the same time, which keeps their groups together.
+	leaseSQL = `(SELECT clock_timestamp() + interval '30 s')`
+
+	renewInterval  = 5 * time.Second
+	renewLeasesSQL = `UPDATE ladder.outbox SET retry_at = ` + leaseSQL + ` WHERE isfinite(retry_at) AND ` + hasRowKeySQL
+
+	// renewSlowClaimSQL follows a claim in its transaction. PostgreSQL commits only when it has sent
+	// all rows, so on a slow line the leases could otherwise be over by then.
+	renewSlowClaimSQL = `UPDATE ladder.outbox SET retry_at = ` + leaseSQL + `
+WHERE (SELECT clock_timestamp() > now() + interval '1 s') AND retry_at >= now() + interval '30 s' AND xmin = pg_current_xact_id_if_assigned()::xid`
+)
+
+// rowKeys names rows of the outbox table, with one array for each column of its primary key.
+type rowKeys struct{ destinations, keys, ids []string }
+
+const hasRowKeySQL = `(destination, key, message_id) IN (SELECT * FROM unnest($1::text[], $2::text[], $3::text[]::uuid[]))`
+
+func (r *rowKeys) add(destination, key, id string) {
+	r.destinations, r.keys, r.ids = append(r.destinations, destination), append(r.keys, key), append(r.ids, id)
+}
+
+// hold makes renewLeases cover the rows, until the caller calls release.
+func (d *dispatcher) hold(rows rowKeys) (release func()) {
+	d.leases.Store(&rows, time.Now())
+	return func() { d.leases.Delete(&rows) }
+}
+
+// renewLeases must not run while outcomes are recorded, or it could overwrite their retry times.
+func (d *dispatcher) renewLeases(ctx context.Context) {
+	var all rowKeys
+	for key, value := range d.leases.Range {
+		held, _ := key.(*rowKeys)
+		if since, _ := value.(time.Time); time.Since(since) > time.Second { // most rows are gone sooner
+			all = rowKeys{append(all.destinations, held.destinations...), append(all.keys, held.keys...), append(all.ids, held.ids...)}
+		}
+	}
+	if len(all.ids) > 0 {
+		d.execWithRetry(ctx, renewLeasesSQL, all.destinations, all.keys, all.ids)
+	}
+}

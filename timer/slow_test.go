@@ -1,0 +1,234 @@
+package timer_test
+
+import (
+	"bytes"
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/postgrestest"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+// In these tests, the broker or the database is slower than a relay's timeouts, but nothing fails.
+
+// A backlog is a site with outbox messages for the queue "mail".
+type backlog struct {
+	*site
+	url     string
+	channel *amqp.Channel
+	total   int
+}
+
+func newBacklog(t *testing.T, transactions, each, size int) backlog {
+	t.Helper()
+	b := backlog{site: newSite(t), url: brokertest.VHost(t), total: transactions * each}
+	b.channel = bindQueue(t, b.url)
+	for transaction := range transactions {
+		all := numbered(transaction, each)
+		for i := range all {
+			all[i].Body = fmt.Appendf(nil, "%*d", size, i)
+		}
+		b.scheduleMany(all)
+	}
+	return b
+}
+
+// narrowPublisher returns a publisher whose line to the broker has the given rate.
+func (b backlog) narrowPublisher(bytesPerSecond int) *ladder.Publisher {
+	b.Helper()
+	proxy, through := brokertest.Proxied(b, b.url)
+	proxy.Slow(brokertest.Upstream, bytesPerSecond)
+	return newPublisher(b, through)
+}
+
+// narrowDatabase returns the site with a pool whose line from the database has the given rate.
+func (b backlog) narrowDatabase(bytesPerSecond int) *site {
+	b.Helper()
+	proxy, through := brokertest.Proxied(b, postgrestest.URL(b))
+	proxy.Slow(brokertest.Downstream, bytesPerSecond)
+	pool, err := pgxpool.New(b.Context(), through)
+	require.NoError(b, err)
+	b.Cleanup(pool.Close)
+	b.Cleanup(proxy.Cut)
+	return &site{TB: b.TB, pool: pool, schema: b.schema, timers: b.timers}
+}
+
+func (b backlog) await(condition func() bool, what string) {
+	b.Helper()
+	require.True(b, testwait.Poll(2*testwait.Limit, condition), what)
+}
+
+// awaitEmpty waits until all messages are sent, and checks the leases meanwhile.
+func (b backlog) awaitEmpty() {
+	b.Helper()
+	b.await(func() bool {
+		require.Zero(b, b.count(`outbox WHERE retry_at > clock_timestamp() + interval '30 s'`), "other relays would reset these leases")
+		return b.count("timers")+b.count("outbox") == 0
+	}, "the backlog stays")
+}
+
+// requireOnceAndInOrder reads the queue. Stop the relays first, so that no duplicate is on its way.
+func (b backlog) requireOnceAndInOrder() {
+	b.Helper()
+	require.NoError(b, b.channel.Publish("", "mail", false, false, amqp.Publishing{ContentType: "end"}))
+	deliveries, err := b.channel.ConsumeWithContext(testwait.Context(b), "mail", "", true, false, false, false, nil)
+	require.NoError(b, err)
+	arrived, next := 0, map[string]int{} // by transaction
+	for d := range deliveries {
+		if d.ContentType == "end" {
+			break
+		}
+		require.Equal(b, strconv.Itoa(next[d.ContentType]), string(bytes.TrimSpace(d.Body)), "transaction %s", d.ContentType)
+		next[d.ContentType]++
+		arrived++
+	}
+	require.Equal(b, b.total, arrived)
+}
+
+// The relays need over 20 seconds for what they claim at once, so they give most of it back, and
+// compete for it again.
+func TestFaultSlowBrokerGetsEachMessageOnceAndInOrder(t *testing.T) {
+	t.Parallel()
+	b, observer := newBacklog(t, 14, 170, 1000), newWatcher()
+	stopFirst := b.relay(b.narrowPublisher(50_000), timer.RelayConfig{Observer: observer})
+	stopSecond := b.relay(b.narrowPublisher(70_000), timer.RelayConfig{Observer: observer})
+	b.awaitEmpty()
+	stopFirst()
+	stopSecond()
+	b.requireOnceAndInOrder()
+	require.Empty(t, observer.failed)
+}
+
+// The messages are written at once, and the last is confirmed after 40 seconds.
+func TestFaultLeasesLastWhileTheBrokerConfirms(t *testing.T) {
+	t.Parallel()
+	b := newBacklog(t, 3, 10, 20_000)
+	stop := b.relay(b.narrowPublisher(15_000), timer.RelayConfig{})
+	b.await(func() bool { return b.count("timers") == 0 }, "nothing is claimed")
+	stopOther := b.relay(newPublisher(t, b.url), timer.RelayConfig{})
+	b.awaitEmpty()
+	stop()
+	stopOther()
+	b.requireOnceAndInOrder()
+}
+
+// One claim takes longer than a lease lasts, and another relay looks for expired leases.
+func TestFaultSlowClaim(t *testing.T) {
+	t.Parallel()
+	const count, size, bytesPerSecond = 500, 60_000, 600_000
+	for name, store := range map[string]func(*testing.T) backlog{
+		"timers": func(t *testing.T) backlog { t.Helper(); return newBacklog(t, 1, count, size) },
+		"schedules": func(t *testing.T) backlog {
+			t.Helper()
+			b := newBacklog(t, 0, 0, 0)
+			for ; b.total < count; b.total++ {
+				key := strconv.Itoa(b.total)
+				b.repeat(timer.Recurring{Destination: "mail", Key: key, Cron: "0 0 29 2 *", ContentType: key, Body: fmt.Appendf(nil, "%*d", size, 0)})
+			}
+			b.run(`UPDATE ladder.recurring SET next = now()`)
+			return b
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b, slow := store(t), newWatcher()
+			stop := b.narrowDatabase(bytesPerSecond).relay(newPublisher(t, b.url), timer.RelayConfig{Observer: slow})
+			b.awaitClaim()
+			stopOther := b.relay(newPublisher(t, b.url), timer.RelayConfig{})
+			b.awaitEmpty()
+			stop()
+			stopOther()
+			b.requireOnceAndInOrder()
+			require.Equal(t, count, slow.sent["mail"])
+		})
+	}
+}
+
+// awaitClaim waits until a relay has begun to claim.
+func (b backlog) awaitClaim() {
+	b.Helper()
+	b.await(func() bool { return b.count(`timers WHERE xmax <> '0'`)+b.count("outbox") > 0 }, "nothing is claimed")
+}
+
+// Each relay would need minutes to finish what it has begun.
+func TestFaultSlowRelayStops(t *testing.T) {
+	t.Parallel()
+	finish := func(b backlog, stop func()) {
+		b.awaitClaim()
+		began := time.Now()
+		stop()
+		require.Less(b, time.Since(began), 30*time.Second)
+		stop = b.relay(newPublisher(b, b.url), timer.RelayConfig{})
+		b.awaitEmpty()
+		stop()
+		b.requireOnceAndInOrder()
+	}
+	t.Run("during a claim", func(t *testing.T) {
+		t.Parallel()
+		b := newBacklog(t, 1, 500, 60_000)
+		finish(b, b.narrowDatabase(100_000).relay(newPublisher(t, b.url), timer.RelayConfig{}))
+	})
+	t.Run("while it sends", func(t *testing.T) {
+		t.Parallel()
+		b := newBacklog(t, 4, 500, 20_000)
+		finish(b, b.relay(b.narrowPublisher(500_000), timer.RelayConfig{}))
+	})
+}
+
+// The backlog is larger than a relay's slots, and would take ten minutes at five a second.
+func TestFaultSlowDestinationHoldsUpNoOther(t *testing.T) {
+	t.Parallel()
+	for name, gap := range map[string]time.Duration{"five a second": time.Second / 5, "nothing": time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b, observer := newBacklog(t, 6, 500, 0), newWatcher()
+			b.schedule(timer.Timer{Destination: "other"})
+			b.run(`UPDATE ladder.timers SET due = due - interval '1 h'`)
+			b.relay(pacedPublisher(t, b.url, ".mail", gap), timer.RelayConfig{Observer: observer})
+			b.await(func() bool { return observer.look(func() bool { return observer.sent["other"] == 1 }) }, "the other timer waits")
+			require.True(t, observer.look(func() bool { return observer.sent["mail"] < 200 }), "it has waited for a whole window")
+			if name == "nothing" {
+				b.await(func() bool { return b.count(`outbox WHERE error IS NOT NULL`) == b.total }, "the list hides the dead queue")
+			} else {
+				require.True(t, observer.look(func() bool { return len(observer.failed) == 0 }))
+			}
+		})
+	}
+}
+
+// The groups wait in the outbox table for their exchange, and three relays then compete for them.
+func TestUnwrittenGroupsKeepTheirOrder(t *testing.T) {
+	t.Parallel()
+	b := newBacklog(t, 0, 0, 0)
+	for transaction := range 4 {
+		all := numbered(transaction, 300)
+		for i := range all {
+			all[i].Destination = timer.ToExchange("late", strings.Repeat("k", i%3))
+		}
+		b.total += len(b.scheduleMany(all))
+	}
+	stop := b.relay(newPublisher(t, b.url), timer.RelayConfig{})
+	b.await(func() bool { return b.count(`outbox WHERE error IS NOT NULL`) == b.total }, "the exchange is missing")
+	stop()
+	require.NoError(t, b.channel.ExchangeDeclare("late", amqp.ExchangeFanout, true, false, false, false, nil))
+	require.NoError(t, b.channel.QueueBind("mail", "", "late", false, nil))
+	for range 3 {
+		b.relay(newPublisher(t, b.url), timer.RelayConfig{})
+	}
+	b.awaitEmpty()
+	b.await(func() bool { // the messages pass the exchange's entry queue after their confirm
+		q, err := b.channel.QueueDeclarePassive("mail", true, false, false, false, nil)
+		return err == nil && q.Messages >= b.total
+	}, "messages are missing")
+	b.requireOnceAndInOrder()
+}
