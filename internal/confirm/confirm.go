@@ -70,6 +70,9 @@ type Message struct {
 	interruptedByOther bool      // another message has made the broker close this message's channel
 	connectionCloses   int       // how often the broker closed the connection with this message in flight
 	returnedBefore     bool
+	// A suspect was one of many messages that may have caused a refusal. Suspects are first sent in
+	// small groups, because sending each alone would take as many round trips as there are suspects.
+	suspect bool
 }
 
 // SignalEnqueued notifies m.Enqueued. Further calls do nothing. The caller must be the goroutine

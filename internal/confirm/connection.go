@@ -25,6 +25,7 @@ type connection struct {
 	progress       progress
 	lastResponseAt atomic.Int64 // when the broker last answered, in nanoseconds since 1970
 	largeBytes     atomic.Int64 // the total size of the large bodies in flight; see largeBody
+	windowBytes    atomic.Int64
 	maxChannels    int
 
 	mu               sync.Mutex // guards the fields below
@@ -141,8 +142,12 @@ func (c *connection) stallErr(pc *publishChannel, m *Message) error {
 	return c.blockedErr()
 }
 
+func (c *connection) mustGoAlone(m *Message) bool {
+	return m.OwnChannel || m.connectionCloses > 0 || c.limits.wasRefused(m.Destination)
+}
+
 func (c *connection) channelFor(m *Message) *publishChannel {
-	key := channelKey{exchange: m.Exchange, isolated: m.OwnChannel || c.limits.wasRefused(m.Destination)}
+	key := channelKey{exchange: m.Exchange, isolated: m.suspect || c.mustGoAlone(m)}
 	if m.Setup.Exchange(m.Exchange).MultiQueue {
 		key.group = 1 + int(crc32.ChecksumIEEE([]byte(m.Destination))%destinationGroups)
 	}
@@ -163,7 +168,7 @@ func (c *connection) channelFor(m *Message) *publishChannel {
 }
 
 // maxDedicatedChannels returns how many channels may be dedicated to one exchange each. One more
-// channel is the quarantine channel, which has only one message in flight and takes the messages
+// channel is the quarantine channel, which is isolated and takes the messages
 // that the broker is likely to refuse. The rest are overflow channels, shared by further exchanges.
 func (c *connection) maxDedicatedChannels() int { return (c.maxChannels - 1) / 2 }
 
@@ -218,13 +223,15 @@ func (c *connection) handleReturn(ctx context.Context, m *Message) (retry bool, 
 func (c *connection) handleChannelClose(ctx context.Context, m *Message, pc *publishChannel) (retry bool, err error) {
 	<-pc.closed
 	refused := asPublishRefusal(pc.closeErr)
-	isCause := pc.wasClosedBecauseOf(m, refused)
+	isCause, amongMany := pc.wasClosedBecauseOf(m, refused), pc.unconfirmed.Load() > baseWindow
 	switch {
 	case refused == nil:
 	case c.limits.recordMaxSize(refused):
 		if err := c.limits.checkSize(m); err != nil {
 			return false, err
 		}
+	case !refused.Recover && amongMany:
+		m.suspect = true
 	case !refused.Recover: // the broker closed the whole connection, so any message may be the cause
 		m.connectionCloses++
 		if m.connectionCloses > 2 { // m is the cause: the last two times, it was alone on the quarantine channel
@@ -242,10 +249,9 @@ func (c *connection) handleChannelClose(ctx context.Context, m *Message, pc *pub
 	case isCause:
 		return false, fmt.Errorf("%w: %w", ErrInvalidMessage, refused)
 	case mayConcernKey(refused, m.Key) || m.interruptedByOther:
-		m.OwnChannel = true
+		m.suspect, m.OwnChannel = true, !amongMany
 	default:
-		// Another message was the cause. If that happens again, m moves to a channel that has only
-		// one message in flight.
+		// Another message was the cause. If that happens again, m moves to an isolated channel.
 		m.interruptedByOther = true
 	}
 	m.MaybeSent = true

@@ -58,7 +58,7 @@ type channelKey struct {
 	// overflow is the number of an overflow channel, from 1, or 0 for any other channel. Exchanges
 	// share the overflow channels when the broker allows too few channels.
 	overflow int
-	// isolated allows only one message in flight, so a refusal must be about that message.
+	// isolated allows one message in flight, so a refusal must be about that one, or a few suspects.
 	isolated bool
 }
 
@@ -67,7 +67,7 @@ var quarantineKey = channelKey{isolated: true}
 
 func newPublishChannel(c *connection, key channelKey) *publishChannel {
 	pc := &publishChannel{
-		connection: c, exchange: key.exchange, window: window{key: key},
+		connection: c, exchange: key.exchange, window: window{key: key, bytes: &c.windowBytes},
 		opened: make(chan struct{}), closed: make(chan struct{}),
 	}
 	go pc.run()
@@ -131,7 +131,7 @@ const (
 
 func (pc *publishChannel) send(ctx context.Context, m *Message) outcome {
 	a := &attempt{
-		message: m, channel: pc,
+		message: m, channel: pc, size: int64(len(m.Publishing.Body)), alone: pc.window.key.isolated && pc.mustGoAlone(m),
 		slotGranted: make(chan struct{}), writeDone: make(chan struct{}), stalled: make(chan struct{}), done: make(chan struct{}),
 	}
 	pc.window.enqueue(a)
@@ -171,7 +171,10 @@ func (pc *publishChannel) send(ctx context.Context, m *Message) outcome {
 type attempt struct {
 	message       *Message
 	body          []byte // a copy, because the write can outlast Send
+	size          int64  // of the body
 	channel       *publishChannel
+	alone         bool            // no other attempt may be in flight beside this one
+	number        int64           // the position in the write order
 	waiter        *list.Element   // in window.waiting
 	slotGranted   chan struct{}   // closed when the attempt gets a slot
 	prevWriteDone <-chan struct{} // writeDone of the previous attempt, or nil
@@ -198,9 +201,9 @@ func (a *attempt) run(ctx context.Context) {
 		pc.window.release(a)
 		close(a.done)
 	}()
-	if size := int64(len(a.body)); size >= largeBody {
-		pc.largeBytes.Add(size)
-		defer pc.largeBytes.Add(-size)
+	if a.size >= largeBody {
+		pc.largeBytes.Add(a.size)
+		defer pc.largeBytes.Add(-a.size)
 	}
 	confirm := a.write(ctx)
 	if confirm == nil {

@@ -4,6 +4,7 @@ import (
 	"container/list"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -12,19 +13,28 @@ const (
 	// once RabbitMQ has read that many for a queue that does not answer, it stops reading from the
 	// whole connection.
 	maxInFlight = 200
-	// baseWindow replaces maxInFlight on a channel that serves several queues.
+	// A channel that serves several queues can always have baseWindow unconfirmed messages. Once that
+	// many wait for one queue, RabbitMQ counts the messages for its other queues towards the 400 too.
+	// So beyond baseWindow, the channel stays within maxInFlight of its oldest unconfirmed message.
 	baseWindow = 32
+	// Such a channel also exceeds baseWindow only while the connection's unconfirmed bodies fit into
+	// wideWindowBytes, because on a narrow line all other messages would wait behind them.
+	wideWindowBytes = 512 << 10
+	// suspectWindow is how many suspects are tried together; see Message.suspect.
+	suspectWindow = 16
 )
 
 // A window limits the unconfirmed messages of a channel. Each takes a slot, and messages are written
 // in the order in which they get their slots.
 type window struct {
-	key channelKey
+	key   channelKey
+	bytes *atomic.Int64 // the size of the bodies in all windows of the connection
 
 	mu            sync.Mutex      // guards the fields below
 	inFlight      []*attempt      // attempts with a slot, the oldest first
 	waiting       list.List       // attempts without a slot, the oldest first
 	lastWriteDone <-chan struct{} // writeDone of the newest attempt that got a slot
+	granted       int64           // how many attempts have got a slot
 	lastGrantAt   time.Time
 	draining      bool // no attempt gets a slot any more
 }
@@ -51,31 +61,35 @@ func (w *window) release(a *attempt) {
 	defer w.mu.Unlock()
 	i := slices.Index(w.inFlight, a)
 	w.inFlight = slices.Delete(w.inFlight, i, i+1)
+	w.bytes.Add(-a.size)
 	w.grant()
 }
 
 // grant hands out the free slots. An attempt gets its position in the write order here, before its
 // goroutine wakes, because goroutines do not run in the order in which they are woken.
 func (w *window) grant() {
-	for w.waiting.Len() > 0 && w.hasRoom() {
-		a, _ := w.waiting.Remove(w.waiting.Front()).(*attempt)
+	for w.waiting.Len() > 0 && len(w.inFlight) < maxInFlight && !w.draining {
+		a, _ := w.waiting.Front().Value.(*attempt)
+		if len(w.inFlight) > 0 && !w.admits(a) {
+			return
+		}
+		w.waiting.Remove(a.waiter)
+		w.bytes.Add(a.size)
 		w.inFlight, w.lastGrantAt = append(w.inFlight, a), time.Now()
+		a.number, w.granted = w.granted, w.granted+1
 		a.prevWriteDone, w.lastWriteDone = w.lastWriteDone, a.writeDone
 		close(a.slotGranted)
 	}
 }
 
-func (w *window) hasRoom() bool {
-	switch n := len(w.inFlight); {
-	case w.draining:
-		return false
-	case w.key.isolated:
-		return n == 0
-	case w.key.group > 0, w.key.overflow > 0:
-		return n < baseWindow
-	default:
-		return n < maxInFlight
+// admits reports whether an attempt may join those in flight.
+func (w *window) admits(a *attempt) bool {
+	n, oldest, shared := len(w.inFlight), w.inFlight[0], w.key.group > 0 || w.key.overflow > 0
+	if w.key.isolated {
+		return n < suspectWindow && !a.alone && !oldest.alone
 	}
+	mayWiden := w.granted-oldest.number < maxInFlight && w.bytes.Load()+a.size <= wideWindowBytes
+	return !shared || n < baseWindow || mayWiden
 }
 
 // isMoving tells a backlog from a queue that does not answer.

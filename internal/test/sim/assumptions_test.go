@@ -38,6 +38,9 @@ var assumptions = []struct{ behaviour, test string }{
 	{"an unroutable mandatory message is returned before its confirm", "TestPublishReturned"},
 	{"the default exchange returns a message for a deleted queue", "TestFailedQueueIsDeclaredAgain"},
 	{"a full queue nacks a message, and does not store it", "TestPublishNacked"},
+	{"a queue that does not answer holds up no confirm of another queue", "TestDeadNeighbourDoesNotStopTheConnection"},
+	{"a refused message closes its channel", "TestForbiddenDestinationAmongOthers"},
+	{"a message can make the broker close the connection", "TestFaultInternalErrorAfterRouting"},
 	{"confirmed persistent messages survive a restart", "TestFaultBrokerKilled"},
 
 	{"a consumer gets messages in their order, up to its prefetch", "TestBrokerDeliversInOrderWithinThePrefetch"},

@@ -3,6 +3,8 @@ package publishing_test
 import (
 	"context"
 	"fmt"
+	"hash/crc32"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -205,4 +207,36 @@ func TestDeadQueueDoesNotStopOthers(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestDeadNeighbourDoesNotStopTheConnection has a dead queue and a busy one on the same channel. If
+// the channel went on without a limit, RabbitMQ would stop reading from the whole connection.
+func TestDeadNeighbourDoesNotStopTheConnection(t *testing.T) {
+	t.Parallel()
+	const dead = "dead"
+	neighbour := "n"
+	for crc32.ChecksumIEEE([]byte(neighbour))%16 != crc32.ChecksumIEEE([]byte(dead))%16 {
+		neighbour += "n"
+	}
+	broker := brokertest.Controlled(t)
+	l, url := isolated(t), broker.VHost(t)
+	ch := fixture.Declare(t, l, url)
+	fixture.DeclareBound(t, ch, l, dead, dead)
+	fixture.DeclareBound(t, ch, l, neighbour, neighbour)
+	proxy, through := brokertest.Proxied(t, url)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(through), Passive: true})
+	require.NoError(t, p.Publish(testwait.Context(t), dead, amqp.Publishing{}))
+	proxy.Refuse() // a new connection would hide the fault
+	resume := suspendQueue(t, broker, url, dead)
+
+	batch := append(slices.Repeat([]ladder.Message{{Destination: dead}}, 40), slices.Repeat([]ladder.Message{{Destination: neighbour}}, 1000)...)
+	ctx, sent := testwait.Context(t), make(chan error, 1)
+	go func() { sent <- p.PublishBatch(ctx, batch) }()
+	others := gather(t, p, 10, time.Hour)
+	require.True(t, testwait.Poll(testwait.Limit, func() bool { return fixture.MessagesIn(t, ch, neighbour) >= 160 }), "the window has 200 messages")
+	before := others.Confirmed()
+	require.Eventually(t, func() bool { return others.Confirmed() > before+200 }, testwait.Limit, 10*time.Millisecond)
+	resume()
+	require.NoError(t, <-sent)
+	requireUnharmed(t, others)
 }

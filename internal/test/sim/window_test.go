@@ -1,0 +1,73 @@
+package sim_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+)
+
+func TestMessagesWithoutADelayGetTheWholeWindow(t *testing.T) {
+	t.Parallel()
+	for size, window := range map[int]int{256: 200, 8 << 10: 64, 20_000: 32} {
+		farAway(t, func(t *testing.T, s farSite) {
+			began := time.Now()
+			require.NoError(t, s.PublishBatch(t.Context(), s.numbered(orders, 10*window, size)))
+			assert.Equal(t, 10*farRoundTrip, time.Since(began), "bodies of %d bytes", size)
+			assert.Equal(t, 10*window, s.requireInOrder(orders))
+		})
+	}
+}
+
+func TestChannelsShareTheLimitOnUnconfirmedBytes(t *testing.T) {
+	t.Parallel()
+	farAway(t, func(t *testing.T, s farSite) {
+		s.sendWithin(time.Millisecond, s.numbered(orders, 200, 4<<10))
+		s.sendWithin(time.Millisecond, s.numbered(mails, 200, 4<<10))
+		assert.Len(t, s.stored(orders), 128)
+		assert.Len(t, s.stored(mails), 32)
+	})
+}
+
+// RabbitMQ would stop reading the connection if the neighbour went on.
+func TestWindowStaysNearTheMessagesOfADeadQueue(t *testing.T) {
+	t.Parallel()
+	for stuck, passing := range map[int]int{5: 500, 31: 500, 32: 168, 150: 50, 300: 0} {
+		farAway(t, func(t *testing.T, s farSite) {
+			s.broker.update(func() { s.broker.roundTrip = time.Millisecond })
+			s.setConfirmGap(orders, never)
+			s.sendWithin(time.Second, s.numbered(orders, stuck, 0))
+			s.sendWithin(time.Second, s.numbered(neighbour, 500, 0))
+			assert.Equal(t, passing, s.requireInOrder(neighbour), "behind %d messages", stuck)
+		})
+	}
+}
+
+func TestOneRefusalFarAwayFailsNoOtherPublish(t *testing.T) {
+	t.Parallel()
+	for _, body := range []string{closesChannel, closesConnection} {
+		for _, delay := range []time.Duration{0, 2 * time.Minute} {
+			for _, place := range []int{0, 100, 199} {
+				t.Run(fmt.Sprint(body, "/", delay, "/", place), func(t *testing.T) {
+					t.Parallel()
+					farAway(t, func(t *testing.T, s farSite) {
+						s.broker.update(func() { s.broker.confirmDelay = promptly })
+						messages := s.numbered(orders, 400, 0)
+						for i := range messages {
+							messages[i].Delay = delay
+						}
+						messages[place].Publishing.Body = []byte(body)
+						errs := s.sendWithin(30*time.Second, messages) // the default Timeout
+						require.ErrorIs(t, errs[place], ladder.ErrInvalidMessage)
+						assert.Empty(t, failures(slices.Delete(errs, place, place+1)))
+					})
+				})
+			}
+		}
+	}
+}
