@@ -134,6 +134,9 @@ func (pc *publishChannel) send(ctx context.Context, m *Message) outcome {
 		message: m, channel: pc, size: int64(len(m.Publishing.Body)), alone: pc.window.key.isolated && pc.mustGoAlone(m),
 		slotGranted: make(chan struct{}), writeDone: make(chan struct{}), stalled: make(chan struct{}), done: make(chan struct{}),
 	}
+	if m.LingerUntil == nil {
+		a.deadline = deadlineOf(ctx)
+	}
 	pc.window.enqueue(a)
 	m.SignalEnqueued()
 	select {
@@ -173,6 +176,8 @@ type attempt struct {
 	body          []byte // a copy, because the write can outlast Send
 	size          int64  // of the body
 	channel       *publishChannel
+	deadline      *atomic.Pointer[time.Time] // when the caller stops waiting for a confirm, or nil
+	grantedAt     time.Time
 	alone         bool            // no other attempt may be in flight beside this one
 	number        int64           // the position in the write order
 	waiter        *list.Element   // in window.waiting

@@ -36,7 +36,8 @@ type window struct {
 	lastWriteDone <-chan struct{} // writeDone of the newest attempt that got a slot
 	granted       int64           // how many attempts have got a slot
 	lastGrantAt   time.Time
-	draining      bool // no attempt gets a slot any more
+	confirmTime   time.Duration // from a slot to its confirm; it rises at once, and falls within a round trip
+	draining      bool          // no attempt gets a slot any more
 }
 
 // enqueue makes an attempt wait for a slot, which it may get at once.
@@ -59,6 +60,9 @@ func (w *window) cancelWait(a *attempt) bool {
 func (w *window) release(a *attempt) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if took := time.Since(a.grantedAt); a.outcome == confirmed {
+		w.confirmTime = max(took, w.confirmTime-w.confirmTime/time.Duration(len(w.inFlight)))
+	}
 	i := slices.Index(w.inFlight, a)
 	w.inFlight = slices.Delete(w.inFlight, i, i+1)
 	w.bytes.Add(-a.size)
@@ -69,17 +73,37 @@ func (w *window) release(a *attempt) {
 // goroutine wakes, because goroutines do not run in the order in which they are woken.
 func (w *window) grant() {
 	for w.waiting.Len() > 0 && len(w.inFlight) < maxInFlight && !w.draining {
-		a, _ := w.waiting.Front().Value.(*attempt)
+		a := w.next()
 		if len(w.inFlight) > 0 && !w.admits(a) {
 			return
 		}
 		w.waiting.Remove(a.waiter)
 		w.bytes.Add(a.size)
 		w.inFlight, w.lastGrantAt = append(w.inFlight, a), time.Now()
-		a.number, w.granted = w.granted, w.granted+1
+		a.grantedAt, a.number, w.granted = w.lastGrantAt, w.granted, w.granted+1
 		a.prevWriteDone, w.lastWriteDone = w.lastWriteDone, a.writeDone
 		close(a.slotGranted)
 	}
+}
+
+// next returns the oldest waiting attempt whose caller has time for a confirm. Under overload, the
+// very oldest is always about to give up, so each slot would carry a message whose publish fails.
+func (w *window) next() *attempt {
+	confirmedBy := time.Now().Add(w.confirmTime*5/4 + 10*time.Millisecond)
+	found := w.oldest(func(a *attempt) bool { return a.deadline == nil || a.deadline.Load().After(confirmedBy) })
+	// The deadline of a Batch can move during that search, and its messages must stay in order.
+	return w.oldest(func(a *attempt) bool { return a.deadline == found.deadline })
+}
+
+// oldest returns the oldest waiting attempt that matches, or else the oldest of all.
+func (w *window) oldest(matches func(*attempt) bool) *attempt {
+	for e := w.waiting.Front(); e != nil; e = e.Next() {
+		if a, _ := e.Value.(*attempt); matches(a) {
+			return a
+		}
+	}
+	a, _ := w.waiting.Front().Value.(*attempt)
+	return a
 }
 
 // admits reports whether an attempt may join those in flight.

@@ -1,0 +1,97 @@
+package sim_test
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+)
+
+// offer calls publish at a multiple of what the window carries, for 30 round trips. It returns the
+// successes of the last ten, as a share of what the window carries.
+func offer(multiple int, roundTrip time.Duration, publish func() error) float64 {
+	const window = 200
+	var calls sync.WaitGroup
+	var succeeded atomic.Int64
+	var before int64
+	for trip := range 30 {
+		if trip == 20 {
+			before = succeeded.Load()
+		}
+		for range multiple * window {
+			calls.Go(func() {
+				if publish() == nil {
+					succeeded.Add(1)
+				}
+			})
+			time.Sleep(roundTrip / time.Duration(multiple*window))
+		}
+	}
+	defer calls.Wait()
+	return float64(succeeded.Load()-before) / (10 * window)
+}
+
+func TestOverloadFailsOnlyTheExcess(t *testing.T) {
+	t.Parallel()
+	for _, limit := range []time.Duration{400 * time.Millisecond, 2 * time.Second} {
+		farAway(t, func(t *testing.T, s farSite) {
+			message := s.numbered(orders, 1, 0)
+			var unknown atomic.Int64
+			share := offer(2, farRoundTrip, func() error {
+				err := s.sendWithin(limit, message)[0]
+				if err != nil && !ladder.SafeToRetry(err) {
+					unknown.Add(1)
+				}
+				return err
+			})
+			assert.Greater(t, share, 0.95, "with a deadline of %v", limit)
+			assert.LessOrEqual(t, unknown.Load(), int64(400), "only the last callers get a slot too late")
+		})
+	}
+}
+
+func TestOverloadFailsOnlyTheExcessOfBatchesWithoutADeadline(t *testing.T) {
+	t.Parallel()
+	farAway(t, func(t *testing.T, s farSite) {
+		const roundTrip = 5 * time.Second // so that the Timeout of 30 seconds is soon reached
+		s.broker.update(func() { s.broker.roundTrip = roundTrip })
+		batch := s.numbered(orders, 1, 0)
+		assert.Greater(t, offer(2, roundTrip, func() error { return s.PublishBatch(t.Context(), batch) }), 0.95)
+	})
+}
+
+func TestBatchKeepsItsOrderUnderOverload(t *testing.T) {
+	t.Parallel()
+	farAway(t, func(t *testing.T, s farSite) {
+		go s.sendWithin(2*time.Second, s.numbered(neighbour, 3000, 0))
+		message := s.numbered(orders, 1, 0)
+		offer(1, farRoundTrip, func() error { return s.sendWithin(time.Second, message)[0] })
+		assert.Greater(t, s.requireInOrder(neighbour), 1000)
+	})
+}
+
+func TestOldestCallerGetsTheSlotIfNoneHasTime(t *testing.T) {
+	t.Parallel()
+	farAway(t, func(t *testing.T, s farSite) {
+		s.sendWithin(farRoundTrip+time.Millisecond, s.numbered(orders, 600, 0))
+		assert.Equal(t, 400, s.requireInOrder(orders))
+	})
+}
+
+func TestErrorNamesTheBacklog(t *testing.T) {
+	t.Parallel()
+	farAway(t, func(t *testing.T, s farSite) {
+		err := s.sendWithin(time.Second, s.numbered(orders, 2000, 0))[1999]
+		require.ErrorIs(t, err, ladder.ErrNotConnected)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.ErrorContains(t, err, "backlog")
+		assert.NotContains(t, err.Error(), "not connected")
+		assert.True(t, ladder.SafeToRetry(err))
+	})
+}
