@@ -97,7 +97,8 @@ func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err 
 		if isClosed(pc.closed) {
 			return true, pc.closeErr
 		}
-		if ctx.Err() != nil && m.behindOthers && isClosed(pc.opened) && pc.window.isMoving() {
+		moving := isClosed(pc.opened) && time.Since(time.Unix(0, pc.window.movedAt.Load())) < stallTimeout/2
+		if ctx.Err() != nil && m.behindOthers && moving {
 			return true, cmp.Or(c.stallErr(pc, m), ErrBacklog)
 		}
 	}

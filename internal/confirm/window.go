@@ -27,17 +27,17 @@ const (
 // A window limits the unconfirmed messages of a channel. Each takes a slot, and messages are written
 // in the order in which they get their slots.
 type window struct {
-	key   channelKey
-	bytes *atomic.Int64 // the size of the bodies in all windows of the connection
+	key     channelKey
+	bytes   *atomic.Int64 // the size of the bodies in all windows of the connection
+	movedAt atomic.Int64  // when a slot was last taken or freed, in nanoseconds since 1970
 
 	mu            sync.Mutex      // guards the fields below
 	inFlight      []*attempt      // attempts with a slot, the oldest first
 	waiting       list.List       // attempts without a slot, the oldest first
 	lastWriteDone <-chan struct{} // writeDone of the newest attempt that got a slot
 	granted       int64           // how many attempts have got a slot
-	lastGrantAt   time.Time
-	confirmTime   time.Duration // from a slot to its confirm; it rises at once, and falls within a round trip
-	draining      bool          // no attempt gets a slot any more
+	confirmTime   time.Duration   // from a slot to its confirm; it rises at once, and falls within a round trip
+	draining      bool            // no attempt gets a slot any more
 }
 
 // enqueue makes an attempt wait for a slot, which it may get at once.
@@ -66,6 +66,7 @@ func (w *window) release(a *attempt) {
 	i := slices.Index(w.inFlight, a)
 	w.inFlight = slices.Delete(w.inFlight, i, i+1)
 	w.bytes.Add(-a.size)
+	w.movedAt.Store(time.Now().UnixNano())
 	w.grant()
 }
 
@@ -79,8 +80,9 @@ func (w *window) grant() {
 		}
 		w.waiting.Remove(a.waiter)
 		w.bytes.Add(a.size)
-		w.inFlight, w.lastGrantAt = append(w.inFlight, a), time.Now()
-		a.grantedAt, a.number, w.granted = w.lastGrantAt, w.granted, w.granted+1
+		w.inFlight = append(w.inFlight, a)
+		w.movedAt.Store(time.Now().UnixNano())
+		a.grantedAt, a.number, w.granted = time.Now(), w.granted, w.granted+1
 		a.prevWriteDone, w.lastWriteDone = w.lastWriteDone, a.writeDone
 		close(a.slotGranted)
 	}
@@ -112,15 +114,10 @@ func (w *window) admits(a *attempt) bool {
 	if w.key.isolated {
 		return n < suspectWindow && !a.alone && !oldest.alone
 	}
-	mayWiden := w.granted-oldest.number < maxInFlight && w.bytes.Load()+a.size <= wideWindowBytes
+	// A slow queue gains nothing from more slots, and its neighbours would have to keep its pace.
+	slow := a.message.Destination == oldest.message.Destination && time.Since(oldest.grantedAt) > stallTimeout/2
+	mayWiden := !slow && w.granted-oldest.number < maxInFlight && w.bytes.Load()+a.size <= wideWindowBytes
 	return !shared || n < baseWindow || mayWiden
-}
-
-// isMoving tells a backlog from a queue that does not answer.
-func (w *window) isMoving() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return time.Since(w.lastGrantAt) < stallTimeout/2
 }
 
 // drain stops new attempts, and waits for the messages in flight or for the timeout.

@@ -59,7 +59,7 @@ func TestOverloadFailsOnlyTheExcess(t *testing.T) {
 func TestOverloadFailsOnlyTheExcessOfBatchesWithoutADeadline(t *testing.T) {
 	t.Parallel()
 	farAway(t, func(t *testing.T, s farSite) {
-		const roundTrip = 5 * time.Second // so that the Timeout of 30 seconds is soon reached
+		const roundTrip = 4 * time.Second // so that the Timeout of 30 seconds is soon reached
 		s.broker.update(func() { s.broker.roundTrip = roundTrip })
 		batch := s.numbered(orders, 1, 0)
 		assert.Greater(t, offer(2, roundTrip, func() error { return s.PublishBatch(t.Context(), batch) }), 0.95)

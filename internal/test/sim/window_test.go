@@ -71,3 +71,14 @@ func TestOneRefusalFarAwayFailsNoOtherPublish(t *testing.T) {
 		}
 	}
 }
+
+// Behind 200 messages of the slow queue, the neighbour would get only five slots a second.
+func TestSlowQueueFallsBackToASmallWindow(t *testing.T) {
+	t.Parallel()
+	farAway(t, func(t *testing.T, s farSite) {
+		s.broker.update(func() { s.broker.roundTrip = time.Millisecond })
+		s.setConfirmGap(orders, time.Second/5)
+		s.sendWithin(time.Minute, s.numbered(orders, 1000, 0))
+		assert.Empty(t, failures(s.sendWithin(2*time.Second, s.numbered(neighbour, 1000, 0))))
+	})
+}
