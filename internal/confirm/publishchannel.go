@@ -11,34 +11,18 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
-
-	"github.com/rabbitladder/ladder/internal/session"
 )
 
-const (
-	// destinationGroups is the number of channels for an exchange that routes to several queues. A
-	// hash of the message's destination selects the channel.
-	destinationGroups = 16
-
-	// stallTimeout is how long messages may wait without any confirm on the connection before the
-	// session is dropped. Heartbeats are not enough: a node that is cut off from the majority of
-	// its cluster accepts messages and heartbeats, but confirms nothing. The time in which large
-	// messages travel normally does not count; see awaitResponse.
-	stallTimeout = 10 * time.Second
-
-	// channelStallTimeout is how long one channel may wait for a confirm while other channels still
-	// get confirms. That happens, for example, if the target queue has no leader. After this time
-	// the session is dropped, in case the confirm was lost.
-	channelStallTimeout = 30 * stallTimeout
-)
+// destinationGroups is the number of channels for an exchange that routes to several queues. A
+// hash of the message's destination selects the channel.
+const destinationGroups = 16
 
 // A publishChannel is an AMQP channel in confirm mode. It normally serves one exchange, so a
 // refusal, or a queue that does not answer, does not affect other exchanges. Only the quarantine
 // channel and the overflow channels serve several exchanges; see channelKey.
 type publishChannel struct {
 	*connection
-	exchange string
-	window   window
+	window window
 	// unconfirmed counts the messages that were written, but neither acked nor nacked. If the
 	// broker closes the channel, only these messages can be the cause.
 	unconfirmed atomic.Int64
@@ -67,7 +51,7 @@ var quarantineKey = channelKey{isolated: true}
 
 func newPublishChannel(c *connection, key channelKey) *publishChannel {
 	pc := &publishChannel{
-		connection: c, exchange: key.exchange, window: window{key: key, bytes: &c.windowBytes},
+		connection: c, window: window{key: key, bytes: &c.windowBytes},
 		opened: make(chan struct{}), closed: make(chan struct{}),
 	}
 	go pc.run()
@@ -295,55 +279,6 @@ func (a *attempt) claimRoute(ctx context.Context) (exchange, key string, ok bool
 		}
 	}
 	return "", "", false
-}
-
-// awaitResponse waits for the broker's answer, and drops the session if that takes too long. a is
-// the attempt that waits for its confirm, or nil while the channel opens.
-//
-// If the message has a fallback route (its exchange is optional), the session is dropped after the
-// first stallTimeout. Such a message must not reach its queue much later, and only closing the
-// connection cancels a stalled publish.
-func (pc *publishChannel) awaitResponse(answered <-chan struct{}, write *list.Element, a *attempt) {
-	defer pc.progress.remove(write)
-	optional := a != nil && a.message.Setup.Exchange(a.message.Exchange).Optional
-	if !optional {
-		pc.awaitTransfer(answered)
-	}
-	for wait, waited := stallTimeout, time.Duration(0); ; {
-		select {
-		case <-answered:
-			return
-		case <-pc.session.Done():
-			return
-		case <-time.After(wait):
-		}
-		if wait = pc.progress.untilStall(write); wait > 0 && !optional {
-			continue
-		}
-		wait = stallTimeout
-		if a != nil && !isClosed(a.stalled) {
-			close(a.stalled)
-		}
-		if pc.blockedErr() != nil && !optional {
-			waited = 0
-			pc.lastResponseAt.Store(time.Now().UnixNano())
-			continue
-		}
-		waited += stallTimeout
-		if !pc.stalled.Swap(true) {
-			attributes := pc.session.LogAttributes("exchange", pc.exchange, "waited", waited.String())
-			if a != nil {
-				attributes = session.WithHelp(a.message.Setup, attributes...)
-			}
-			pc.config.Logger.Warn("ladder: exchange does not answer", attributes...)
-		}
-		if optional {
-			a.message.Path.Avoid(fmt.Errorf("no confirm for %v", waited))
-		}
-		if optional || time.Since(time.Unix(0, pc.lastResponseAt.Load())) >= stallTimeout || waited >= channelStallTimeout {
-			pc.session.Leave(fmt.Errorf("exchange %q has confirmed nothing for %v", pc.exchange, waited))
-		}
-	}
 }
 
 // A returnTracker stores the messages that the broker has returned until their attempts ask for
