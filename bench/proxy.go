@@ -125,7 +125,7 @@ func (p *proxy) pass(from, to net.Conn, reached *int, count func(method uint32) 
 		due   time.Time
 		trip  int
 	}
-	onTheirWay := make(chan delayed, 1024)
+	onTheirWay := make(chan delayed, 4*window) // a message has three frames
 	go func() {
 		defer close(onTheirWay)
 		for frames := bufio.NewReader(from); ; {
@@ -138,10 +138,19 @@ func (p *proxy) pass(from, to net.Conn, reached *int, count func(method uint32) 
 			onTheirWay <- d
 		}
 	}()
+	// A system call for each frame would take the processor from the broker. Errors need no handling:
+	// if to has ended, the other direction closes from.
+	buffered := bufio.NewWriterSize(to, 32<<10)
 	for d := range onTheirWay {
-		time.Sleep(time.Until(d.due))
+		if time.Until(d.due) > 0 {
+			_ = buffered.Flush()
+			time.Sleep(time.Until(d.due))
+		}
 		p.locked(func() { *reached = max(*reached, d.trip) })
-		_, _ = to.Write(d.frame) // if to has ended, the other direction closes from
+		_, _ = buffered.Write(d.frame)
+		if len(onTheirWay) == 0 {
+			_ = buffered.Flush()
+		}
 	}
 	_ = to.Close()
 }

@@ -42,12 +42,7 @@ func publish(ctx context.Context, l *lab) (_ *section, err error) {
 					return letter{}, false, nil
 				}
 				i++
-				r, err := ours.Route(delay(i), destination)
-				due := time.Now().Add(delay(i))
-				m := letter{exchange: r.Exchange, key: r.Key, mandatory: true, publishing: stamped(due, 0)}
-				m.publishing.MessageId = fmt.Sprintf("%032d", i)
-				m.publishing.Timestamp = due
-				m.publishing.Headers = amqp.Table{ladder.HeaderNotBefore: due.UnixMilli()}
+				m, err := bareLetter(ours, delay(i), i)
 				return m, true, err
 			})
 		}
@@ -110,6 +105,11 @@ func publish(ctx context.Context, l *lab) (_ *section, err error) {
 		return nil, err
 	}
 
+	far, farTargets, err := publishFar(ctx, l, ours, ch)
+	if err != nil {
+		return nil, err
+	}
+
 	t := table{columns: []string{"", "messages per second, median", "lowest", "highest", "to the bare window of 1,000"}}
 	f := figure{name: "publish", title: "Confirmed publishes per second", x: "messages per second"}
 	for _, v := range variants {
@@ -120,15 +120,27 @@ func publish(ctx context.Context, l *lab) (_ *section, err error) {
 	return &section{
 		title: "Publishing",
 		text: fmt.Sprintf("Persistent, mandatory messages of %d bytes into three quorum queues, each confirmed. amqp091-go alone sends the same "+
-			"exchanges, keys, properties and headers from one goroutine.", bodySize),
-		tables: []table{t}, figures: []figure{f},
-		targets: []target{
+			"exchanges, keys, properties and headers from one goroutine. In the second table, a proxy adds the round trip, and all "+
+			"messages go into one quorum queue.", bodySize),
+		tables: []table{t, far}, figures: []figure{f},
+		targets: append([]target{
 			{what: "64 goroutines to a bare window of 64", got: measured.ratio(goroutines64, bare64), want: 0.95},
 			{what: "64 goroutines to one by one", got: measured.ratio(goroutines64, bareOne), want: 4},
 			{what: "PublishBatch to a bare window of 1,000", got: measured.ratio(batchOfAll, bareMany), want: 0.95},
 			{what: "PublishBatch to one by one", got: measured.ratio(batchOfAll, bareOne), want: 4},
-		},
+		}, farTargets...),
 	}, nil
+}
+
+// bareLetter returns the same message as a Publisher would send.
+func bareLetter(l *ladder.Ladder, delay time.Duration, id int) (letter, error) {
+	r, err := l.Route(delay, destination)
+	due := time.Now().Add(delay)
+	m := letter{exchange: r.Exchange, key: r.Key, mandatory: true, publishing: stamped(due, 0)}
+	m.publishing.MessageId = fmt.Sprintf("%032d", id)
+	m.publishing.Timestamp = due
+	m.publishing.Headers = amqp.Table{ladder.HeaderNotBefore: due.UnixMilli()}
+	return m, err
 }
 
 // purge empties the level queues.
