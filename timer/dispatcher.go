@@ -31,7 +31,7 @@ type dispatcher struct {
 	slots    *semaphore.Weighted
 	outcomes chan outcome
 	senders  sync.WaitGroup
-	leases   sync.Map // from *rowKeys to the time.Time at which hold got them
+	leases   sync.Map // the *rowKeys that renewLeases covers, each with the time.Time of its claim
 
 	// When the relay is told to stop, finishing lasts for another publishTimeout. Writing lasts half
 	// as long, so that the last messages have time for their confirms.
@@ -102,7 +102,7 @@ func (r *Relay) runDispatcher(ctx context.Context, c claimFunc, step func(contex
 	for renew := time.Tick(renewInterval); ; {
 		select {
 		case <-renew:
-			d.renewLeases(d.writing)
+			d.renewLeases(d.writing) //nolint:contextcheck // it is derived from ctx
 		case first, open := <-d.outcomes:
 			if !open {
 				return
@@ -166,33 +166,27 @@ func (d *dispatcher) publishDue(ctx context.Context) (claimed int, took time.Dur
 			return claimed, took, err
 		}
 		begun := time.Now()
-		batch, rows, err := d.claimBatch()
+		// A cancelled claim can leave timers unsent until their leases end, so it may outlast ctx.
+		claiming, cancel := context.WithCancel(d.finishing)
+		silence := time.AfterFunc(databaseTimeout, cancel)
+		batch, rows, err := d.claim(claiming, d, func() { silence.Reset(databaseTimeout) }) //nolint:contextcheck // see above
+		cancel()
+		if !silence.Stop() && err != nil {
+			err = fmt.Errorf("no answer from the database for %v: %w", databaseTimeout, err)
+		}
 		took = time.Since(begun)
 		d.slots.Release(int64(batchSize - len(batch)))
 		for _, c := range batch {
 			d.addInFlight(c.Destination, 1)
 		}
 		for _, sequence := range splitIntoSequences(batch) {
-			d.senders.Go(func() { d.send(sequence) })
+			d.senders.Go(func() { d.send(sequence) }) //nolint:contextcheck // sending outlasts ctx too
 		}
 		claimed += rows
 		if err != nil || rows < batchSize {
 			return claimed, took, err
 		}
 	}
-}
-
-// claimBatch claims once, and gives up only if the database is silent or the relay must stop.
-// Cancelling a claim midway can leave claimed timers unsent until their leases end.
-func (d *dispatcher) claimBatch() (batch []claimedTimer, rows int, err error) {
-	ctx, cancel := context.WithCancel(d.finishing)
-	defer cancel()
-	silence := time.AfterFunc(databaseTimeout, cancel)
-	batch, rows, err = d.claim(ctx, d, func() { silence.Reset(databaseTimeout) })
-	if !silence.Stop() && err != nil {
-		err = fmt.Errorf("no answer from the database for %v: %w", databaseTimeout, err)
-	}
-	return batch, rows, err
 }
 
 func (r *Relay) newClaimFunc(statement string) claimFunc {
@@ -251,21 +245,28 @@ func (d *dispatcher) send(sequence []claimedTimer) {
 	for _, c := range sequence {
 		rows.add(c.Destination, c.key, c.Publishing.MessageId)
 	}
-	release, freeSlots := d.hold(rows), sync.OnceFunc(func() { d.slots.Release(int64(len(sequence))) })
+	d.leases.Store(&rows, time.Now())
+	freeSlots := sync.OnceFunc(func() { d.slots.Release(int64(len(sequence))) })
 	defer time.AfterFunc(publishTimeout, freeSlots).Stop()
 	errs := d.publish(sequence)
 	first := cmp.Or(errs...)
 	outOfTime := errors.Is(first, inside.Of(largestLadder).ErrBacklog()) || errors.Is(first, context.Canceled)
-	o := outcome{sequence, errs, outOfTime && isUnwritten(first), func() { release(); freeSlots() }}
+	o := outcome{sequence, errs, outOfTime && ladder.SafeToRetry(first), func() { d.leases.Delete(&rows); freeSlots() }}
 	for i, c := range sequence {
-		d.reportOutcome(c, errs[i], o.giveBack)
+		if errs[i] == nil {
+			d.observer.TimerSent(c.Destination, time.Since(c.At))
+		} else if !o.giveBack {
+			d.observer.TimerFailed(c.Destination, errs[i])
+		}
+		if destination := c.Destination; errors.Is(errs[i], ladder.ErrNacked) {
+			// Keep counting the message for a while, so that a destination with a full queue stays
+			// congested and the schedules of other destinations go first.
+			time.AfterFunc(publishTimeout, func() { d.addInFlight(destination, -1) })
+		} else {
+			d.addInFlight(destination, -1)
+		}
 	}
 	d.outcomes <- o
-}
-
-func isUnwritten(err error) bool {
-	failed, ok := errors.AsType[*ladder.PublishError](err)
-	return ok && failed.Attempts == 0
 }
 
 // publish sends the timers in the given order, and returns an error or nil for each. The first nack
@@ -292,21 +293,6 @@ func (d *dispatcher) publish(sequence []claimedTimer) []error {
 	return errs
 }
 
-func (d *dispatcher) reportOutcome(c claimedTimer, err error, giveBack bool) {
-	if err == nil {
-		d.observer.TimerSent(c.Destination, time.Since(c.At))
-	} else if !giveBack {
-		d.observer.TimerFailed(c.Destination, err)
-	}
-	if destination := c.Destination; errors.Is(err, ladder.ErrNacked) {
-		// Keep counting the message for a while, so that a destination with a full queue stays
-		// congested and the schedules of other destinations go first.
-		time.AfterFunc(publishTimeout, func() { d.addInFlight(destination, -1) })
-	} else {
-		d.addInFlight(destination, -1)
-	}
-}
-
 // recordOutcomes writes a batch of outcomes to the database. It deletes confirmed messages from the
 // outbox, and schedules another attempt for the others.
 func (d *dispatcher) recordOutcomes(ctx context.Context, first outcome) {
@@ -319,7 +305,6 @@ func (d *dispatcher) recordOutcomes(ctx context.Context, first outcome) {
 	var unsent unsentColumns
 	var logOnce sync.Once
 	for _, o := range outcomes {
-		defer o.recorded()
 		jitter := rand.Float64()
 		for i, c := range o.sequence {
 			switch err := o.errs[i]; {
@@ -329,7 +314,7 @@ func (d *dispatcher) recordOutcomes(ctx context.Context, first outcome) {
 				unsent.add(c, "", math.MaxInt32, jitter)
 			default:
 				logOnce.Do(func() { d.logFailure(ctx, c, err) })
-				if !isUnwritten(err) {
+				if !ladder.SafeToRetry(err) { // only unwritten messages remain a group
 					jitter = rand.Float64()
 				}
 				unsent.add(c, err.Error(), maxAttemptsFor(err), jitter)
@@ -341,6 +326,9 @@ func (d *dispatcher) recordOutcomes(ctx context.Context, first outcome) {
 	}
 	if len(unsent.ids) > 0 {
 		d.execWithRetry(ctx, recordUnsentSQL, unsent.destinations, unsent.keys, unsent.ids, unsent.errors, unsent.maxAttempts, unsent.jitters)
+	}
+	for _, o := range outcomes {
+		o.recorded()
 	}
 }
 

@@ -30,12 +30,6 @@ func (r *rowKeys) add(destination, key, id string) {
 	r.destinations, r.keys, r.ids = append(r.destinations, destination), append(r.keys, key), append(r.ids, id)
 }
 
-// hold makes renewLeases cover the rows, until the caller calls release.
-func (d *dispatcher) hold(rows rowKeys) (release func()) {
-	d.leases.Store(&rows, time.Now())
-	return func() { d.leases.Delete(&rows) }
-}
-
 // renewLeases must not run while outcomes are recorded, or it could overwrite their retry times.
 func (d *dispatcher) renewLeases(ctx context.Context) {
 	var all rowKeys

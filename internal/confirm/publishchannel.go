@@ -115,11 +115,8 @@ const (
 
 func (pc *publishChannel) send(ctx context.Context, m *Message) outcome {
 	a := &attempt{
-		message: m, channel: pc, size: int64(len(m.Publishing.Body)), alone: pc.window.key.isolated && pc.mustGoAlone(m),
+		message: m, channel: pc, deadline: deadlineOf(ctx), size: int64(len(m.Publishing.Body)), alone: pc.window.key.isolated && pc.mustGoAlone(m),
 		slotGranted: make(chan struct{}), writeDone: make(chan struct{}), stalled: make(chan struct{}), done: make(chan struct{}),
-	}
-	if m.LingerUntil == nil {
-		a.deadline = deadlineOf(ctx)
 	}
 	pc.window.enqueue(a)
 	m.SignalEnqueued()
@@ -160,7 +157,7 @@ type attempt struct {
 	body          []byte // a copy, because the write can outlast Send
 	size          int64  // of the body
 	channel       *publishChannel
-	deadline      *atomic.Pointer[time.Time] // when the caller stops waiting for a confirm, or nil
+	deadline      *atomic.Pointer[time.Time] // of the caller's context, or nil
 	grantedAt     time.Time
 	alone         bool            // no other attempt may be in flight beside this one
 	number        int64           // the position in the write order

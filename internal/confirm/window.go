@@ -92,7 +92,9 @@ func (w *window) grant() {
 // very oldest is always about to give up, so each slot would carry a message whose publish fails.
 func (w *window) next() *attempt {
 	confirmedBy := time.Now().Add(w.confirmTime*5/4 + 10*time.Millisecond)
-	found := w.oldest(func(a *attempt) bool { return a.deadline == nil || a.deadline.Load().After(confirmedBy) })
+	found := w.oldest(func(a *attempt) bool {
+		return a.deadline == nil || a.message.LingerUntil != nil || a.deadline.Load().After(confirmedBy)
+	})
 	// The deadline of a Batch can move during that search, and its messages must stay in order.
 	return w.oldest(func(a *attempt) bool { return a.deadline == found.deadline })
 }

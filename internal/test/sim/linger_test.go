@@ -24,15 +24,15 @@ func (s farSite) relay(messages []ladder.Message, stopAfter time.Duration) (errs
 func TestRelayKnowsTheOutcomeOfEachMessageOfASlowQueue(t *testing.T) {
 	t.Parallel()
 	for _, gap := range []time.Duration{time.Second / 5, 3 * time.Second} {
-		farAway(t, func(t *testing.T, s farSite) {
-			s.setConfirmGap(orders, gap)
+		farAway(t, func(s farSite) {
+			s.slowDownOrders(gap)
 			errs, _ := s.relay(s.numbered(orders, 500, 0), never)
 			written := s.requireInOrder(orders)
-			require.Less(t, written, 500)
-			assert.Empty(t, failures(errs[:written]))
+			require.Less(s.t, written, 500)
+			assert.Empty(s.t, failures(errs[:written]))
 			for _, err := range errs[written:] {
-				require.ErrorIs(t, err, inside.Of(s.ladder).ErrBacklog())
-				require.True(t, ladder.SafeToRetry(err))
+				require.ErrorIs(s.t, err, inside.Of(s.ladder).ErrBacklog())
+				require.True(s.t, ladder.SafeToRetry(err))
 			}
 		})
 	}
@@ -40,19 +40,19 @@ func TestRelayKnowsTheOutcomeOfEachMessageOfASlowQueue(t *testing.T) {
 
 func TestRelayWaitsBehindTheMessagesOfOtherChannels(t *testing.T) {
 	t.Parallel()
-	farAway(t, func(t *testing.T, s farSite) {
+	farAway(t, func(s farSite) {
 		s.broker.update(func() { s.broker.storeTime = time.Second })
 		s.sendWithin(time.Millisecond, s.numbered(orders, 30, 0))
 		errs, took := s.relay(s.numbered(mails, 1, 0), never)
-		require.NoError(t, errs[0])
-		assert.Greater(t, took, 30*time.Second)
+		require.NoError(s.t, errs[0])
+		assert.Greater(s.t, took, 30*time.Second)
 	})
 }
 
 func TestBusyNeighboursHideNoDeadQueue(t *testing.T) {
 	t.Parallel()
-	farAway(t, func(t *testing.T, s farSite) {
-		s.setConfirmGap(orders, never)
+	farAway(t, func(s farSite) {
+		s.slowDownOrders(never)
 		go func() {
 			for range 100 {
 				s.sendWithin(time.Second, s.numbered(neighbour, 1, 0))
@@ -60,17 +60,17 @@ func TestBusyNeighboursHideNoDeadQueue(t *testing.T) {
 		}()
 		time.Sleep(5 * time.Second)
 		errs, took := s.relay(s.numbered(orders, 1, 0), never)
-		require.ErrorIs(t, errs[0], ladder.ErrOutcomeUnknown)
-		assert.Equal(t, 10*time.Second, took.Truncate(time.Second))
+		require.ErrorIs(s.t, errs[0], ladder.ErrOutcomeUnknown)
+		assert.Equal(s.t, 10*time.Second, took.Truncate(time.Second))
 	})
 }
 
 func TestStopEndsTheWaitForASlowQueue(t *testing.T) {
 	t.Parallel()
-	farAway(t, func(t *testing.T, s farSite) {
-		s.setConfirmGap(orders, time.Second)
+	farAway(t, func(s farSite) {
+		s.slowDownOrders(time.Second)
 		errs, took := s.relay(s.numbered(orders, 30, 0), 15*time.Second)
-		require.ErrorIs(t, errs[29], ladder.ErrOutcomeUnknown)
-		assert.Equal(t, 15*time.Second, took)
+		require.ErrorIs(s.t, errs[29], ladder.ErrOutcomeUnknown)
+		assert.Equal(s.t, 15*time.Second, took)
 	})
 }

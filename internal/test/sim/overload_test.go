@@ -40,7 +40,7 @@ func offer(multiple int, roundTrip time.Duration, publish func() error) float64 
 func TestOverloadFailsOnlyTheExcess(t *testing.T) {
 	t.Parallel()
 	for _, limit := range []time.Duration{400 * time.Millisecond, 2 * time.Second} {
-		farAway(t, func(t *testing.T, s farSite) {
+		farAway(t, func(s farSite) {
 			message := s.numbered(orders, 1, 0)
 			var unknown atomic.Int64
 			share := offer(2, farRoundTrip, func() error {
@@ -50,48 +50,48 @@ func TestOverloadFailsOnlyTheExcess(t *testing.T) {
 				}
 				return err
 			})
-			assert.Greater(t, share, 0.95, "with a deadline of %v", limit)
-			assert.LessOrEqual(t, unknown.Load(), int64(400), "only the last callers get a slot too late")
+			assert.Greater(s.t, share, 0.95, "with a deadline of %v", limit)
+			assert.LessOrEqual(s.t, unknown.Load(), int64(400), "only the last callers get a slot too late")
 		})
 	}
 }
 
 func TestOverloadFailsOnlyTheExcessOfBatchesWithoutADeadline(t *testing.T) {
 	t.Parallel()
-	farAway(t, func(t *testing.T, s farSite) {
+	farAway(t, func(s farSite) {
 		const roundTrip = 4 * time.Second // so that the Timeout of 30 seconds is soon reached
 		s.broker.update(func() { s.broker.roundTrip = roundTrip })
 		batch := s.numbered(orders, 1, 0)
-		assert.Greater(t, offer(2, roundTrip, func() error { return s.PublishBatch(t.Context(), batch) }), 0.95)
+		assert.Greater(s.t, offer(2, roundTrip, func() error { return s.PublishBatch(s.t.Context(), batch) }), 0.95)
 	})
 }
 
 func TestBatchKeepsItsOrderUnderOverload(t *testing.T) {
 	t.Parallel()
-	farAway(t, func(t *testing.T, s farSite) {
+	farAway(t, func(s farSite) {
 		go s.sendWithin(2*time.Second, s.numbered(neighbour, 3000, 0))
 		message := s.numbered(orders, 1, 0)
 		offer(1, farRoundTrip, func() error { return s.sendWithin(time.Second, message)[0] })
-		assert.Greater(t, s.requireInOrder(neighbour), 1000)
+		assert.Greater(s.t, s.requireInOrder(neighbour), 1000)
 	})
 }
 
 func TestOldestCallerGetsTheSlotIfNoneHasTime(t *testing.T) {
 	t.Parallel()
-	farAway(t, func(t *testing.T, s farSite) {
+	farAway(t, func(s farSite) {
 		s.sendWithin(farRoundTrip+time.Millisecond, s.numbered(orders, 600, 0))
-		assert.Equal(t, 400, s.requireInOrder(orders))
+		assert.Equal(s.t, 400, s.requireInOrder(orders))
 	})
 }
 
 func TestErrorNamesTheBacklog(t *testing.T) {
 	t.Parallel()
-	farAway(t, func(t *testing.T, s farSite) {
+	farAway(t, func(s farSite) {
 		err := s.sendWithin(time.Second, s.numbered(orders, 2000, 0))[1999]
-		require.ErrorIs(t, err, ladder.ErrNotConnected)
-		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.ErrorContains(t, err, "backlog")
-		assert.NotContains(t, err.Error(), "not connected")
-		assert.True(t, ladder.SafeToRetry(err))
+		require.ErrorIs(s.t, err, ladder.ErrNotConnected)
+		require.ErrorIs(s.t, err, context.DeadlineExceeded)
+		require.ErrorContains(s.t, err, "backlog")
+		assert.NotContains(s.t, err.Error(), "not connected")
+		assert.True(s.t, ladder.SafeToRetry(err))
 	})
 }

@@ -122,15 +122,15 @@ func TestCutBeforeTheConfirmIsNeverSafeToRetry(t *testing.T) {
 
 func TestSlowRefusalOfASetupReachesTheWholeBatch(t *testing.T) {
 	t.Parallel()
-	farAway(t, func(t *testing.T, s farSite) {
+	farAway(t, func(s farSite) {
 		s.broker.update(func() { s.broker.roundTrip = 1100 * time.Millisecond })
 		p, err := ladder.NewPublisher(s.ladder, ladder.PublisherConfig{Connection: s.connect(&client{name: "other"}), Exchange: "missing"})
-		require.NoError(t, err)
-		defer func() { assert.NoError(t, p.Close(t.Context())) }()
-		require.ErrorIs(t, p.Ping(t.Context()), ladder.ErrTopologyMissing)
+		require.NoError(s.t, err)
+		defer func() { assert.NoError(s.t, p.Close(s.t.Context())) }()
+		require.ErrorIs(s.t, p.Ping(s.t.Context()), ladder.ErrTopologyMissing)
 		s.Publisher = p
 		for _, err := range s.sendWithin(20*time.Second, s.numbered(orders, 40, 0)) {
-			require.ErrorIs(t, err, ladder.ErrTopologyMissing)
+			require.ErrorIs(s.t, err, ladder.ErrTopologyMissing)
 		}
 	})
 }

@@ -41,7 +41,7 @@ type farSite struct {
 	*ladder.Publisher
 }
 
-func farAway(t *testing.T, test func(*testing.T, farSite)) {
+func farAway(t *testing.T, test func(farSite)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s := farSite{simulation: newSimulation(t, &scenario{version: newVersion, ladderType: ladder.Quorum}, new(history))}
@@ -61,7 +61,7 @@ func farAway(t *testing.T, test func(*testing.T, farSite)) {
 				delivery.bindings = append(delivery.bindings, binding{destination: name, key: key, toQueue: true})
 			})
 		}
-		test(t, s)
+		test(s)
 	})
 }
 
@@ -99,8 +99,8 @@ func (s farSite) requireInOrder(queue string) int {
 	return len(numbers)
 }
 
-func (s farSite) setConfirmGap(queue string, gap time.Duration) {
-	s.broker.update(func() { s.broker.queues[queue].confirmGap = gap })
+func (s farSite) slowDownOrders(gap time.Duration) {
+	s.broker.update(func() { s.broker.queues[orders].confirmGap = gap })
 }
 
 // sendWithin returns an error, or nil, for each message.

@@ -15,22 +15,22 @@ import (
 func TestMessagesWithoutADelayGetTheWholeWindow(t *testing.T) {
 	t.Parallel()
 	for size, window := range map[int]int{256: 200, 8 << 10: 64, 20_000: 32} {
-		farAway(t, func(t *testing.T, s farSite) {
+		farAway(t, func(s farSite) {
 			began := time.Now()
-			require.NoError(t, s.PublishBatch(t.Context(), s.numbered(orders, 10*window, size)))
-			assert.Equal(t, 10*farRoundTrip, time.Since(began), "bodies of %d bytes", size)
-			assert.Equal(t, 10*window, s.requireInOrder(orders))
+			require.NoError(s.t, s.PublishBatch(s.t.Context(), s.numbered(orders, 10*window, size)))
+			assert.Equal(s.t, 10*farRoundTrip, time.Since(began), "bodies of %d bytes", size)
+			assert.Equal(s.t, 10*window, s.requireInOrder(orders))
 		})
 	}
 }
 
 func TestChannelsShareTheLimitOnUnconfirmedBytes(t *testing.T) {
 	t.Parallel()
-	farAway(t, func(t *testing.T, s farSite) {
+	farAway(t, func(s farSite) {
 		s.sendWithin(time.Millisecond, s.numbered(orders, 200, 4<<10))
 		s.sendWithin(time.Millisecond, s.numbered(mails, 200, 4<<10))
-		assert.Len(t, s.stored(orders), 128)
-		assert.Len(t, s.stored(mails), 32)
+		assert.Len(s.t, s.stored(orders), 128)
+		assert.Len(s.t, s.stored(mails), 32)
 	})
 }
 
@@ -38,12 +38,12 @@ func TestChannelsShareTheLimitOnUnconfirmedBytes(t *testing.T) {
 func TestWindowStaysNearTheMessagesOfADeadQueue(t *testing.T) {
 	t.Parallel()
 	for stuck, passing := range map[int]int{5: 500, 31: 500, 32: 168, 150: 50, 300: 0} {
-		farAway(t, func(t *testing.T, s farSite) {
+		farAway(t, func(s farSite) {
 			s.broker.update(func() { s.broker.roundTrip = time.Millisecond })
-			s.setConfirmGap(orders, never)
+			s.slowDownOrders(never)
 			s.sendWithin(time.Second, s.numbered(orders, stuck, 0))
 			s.sendWithin(time.Second, s.numbered(neighbour, 500, 0))
-			assert.Equal(t, passing, s.requireInOrder(neighbour), "behind %d messages", stuck)
+			assert.Equal(s.t, passing, s.requireInOrder(neighbour), "behind %d messages", stuck)
 		})
 	}
 }
@@ -55,7 +55,7 @@ func TestOneRefusalFarAwayFailsNoOtherPublish(t *testing.T) {
 			for _, place := range []int{0, 100, 199} {
 				t.Run(fmt.Sprint(body, "/", delay, "/", place), func(t *testing.T) {
 					t.Parallel()
-					farAway(t, func(t *testing.T, s farSite) {
+					farAway(t, func(s farSite) {
 						s.broker.update(func() { s.broker.confirmDelay = promptly })
 						messages := s.numbered(orders, 400, 0)
 						for i := range messages {
@@ -63,8 +63,8 @@ func TestOneRefusalFarAwayFailsNoOtherPublish(t *testing.T) {
 						}
 						messages[place].Publishing.Body = []byte(body)
 						errs := s.sendWithin(30*time.Second, messages) // the default Timeout
-						require.ErrorIs(t, errs[place], ladder.ErrInvalidMessage)
-						assert.Empty(t, failures(slices.Delete(errs, place, place+1)))
+						require.ErrorIs(s.t, errs[place], ladder.ErrInvalidMessage)
+						assert.Empty(s.t, failures(slices.Delete(errs, place, place+1)))
 					})
 				})
 			}
@@ -75,10 +75,10 @@ func TestOneRefusalFarAwayFailsNoOtherPublish(t *testing.T) {
 // Behind 200 messages of the slow queue, the neighbour would get only five slots a second.
 func TestSlowQueueFallsBackToASmallWindow(t *testing.T) {
 	t.Parallel()
-	farAway(t, func(t *testing.T, s farSite) {
+	farAway(t, func(s farSite) {
 		s.broker.update(func() { s.broker.roundTrip = time.Millisecond })
-		s.setConfirmGap(orders, time.Second/5)
+		s.slowDownOrders(time.Second / 5)
 		s.sendWithin(time.Minute, s.numbered(orders, 1000, 0))
-		assert.Empty(t, failures(s.sendWithin(2*time.Second, s.numbered(neighbour, 1000, 0))))
+		assert.Empty(s.t, failures(s.sendWithin(2*time.Second, s.numbered(neighbour, 1000, 0))))
 	})
 }
