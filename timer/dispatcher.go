@@ -26,15 +26,14 @@ import (
 type dispatcher struct {
 	*Relay
 	claim claimFunc
-	// slots limits the number of claimed messages. Each holds a slot until its outcome is recorded,
+	// slots limits how much is claimed. A message holds a slot until its outcome is recorded,
 	// or until it has waited for the broker for publishTimeout.
 	slots    *semaphore.Weighted
 	outcomes chan outcome
 	senders  sync.WaitGroup
-	leases   sync.Map // the *rowKeys that renewLeases covers, each with the time.Time of its claim
+	leases   sync.Map // the keys are the *rowKeys that renewLeases covers
 
-	// When the relay is told to stop, finishing lasts for another publishTimeout. Writing lasts half
-	// as long, so that the last messages have time for their confirms.
+	// Both contexts outlast the order to stop. The first ends sooner, to leave time for confirms.
 	writing, finishing context.Context
 
 	mu sync.Mutex
@@ -238,14 +237,14 @@ func collectClaimed(rows pgx.Rows, gotRow func()) ([]claimedTimer, error) {
 }
 
 // send publishes a sequence, and reports the outcome. After publishTimeout, the sequence makes room
-// for other timers: its unwritten messages go back to the database, and it frees its slots. Its
-// written messages go on waiting for their confirms, because another attempt would duplicate them.
+// for other timers: it frees its slots, and writes no more. It still waits for the confirms of its
+// written messages, which another attempt would duplicate, and then gives back the others.
 func (d *dispatcher) send(sequence []claimedTimer) {
 	var rows rowKeys
 	for _, c := range sequence {
 		rows.add(c.Destination, c.key, c.Publishing.MessageId)
 	}
-	d.leases.Store(&rows, time.Now())
+	d.leases.Store(&rows, nil)
 	freeSlots := sync.OnceFunc(func() { d.slots.Release(int64(len(sequence))) })
 	defer time.AfterFunc(publishTimeout, freeSlots).Stop()
 	errs := d.publish(sequence)

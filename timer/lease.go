@@ -9,11 +9,11 @@ import (
 // them again. A relay renews the leases of messages that wait for a slow broker or database.
 const (
 	// leaseSQL must not exceed 30 seconds, or resetRetryTimesSQL would end the lease. The subquery
-	// gives all rows the same time, which keeps their groups together.
+	// gives the rows of a group the same time. A renewal covers many claims, so it varies that by group.
 	leaseSQL = `(SELECT clock_timestamp() + interval '30 s')`
 
 	renewInterval  = 5 * time.Second
-	renewLeasesSQL = `UPDATE ladder.outbox SET retry_at = ` + leaseSQL + ` WHERE isfinite(retry_at) AND ` + hasRowKeySQL
+	renewLeasesSQL = `UPDATE ladder.outbox SET retry_at = ` + leaseSQL + ` - (due - date_trunc('second', due)) WHERE isfinite(retry_at) AND ` + hasRowKeySQL
 
 	// renewSlowClaimSQL follows a claim in its transaction. PostgreSQL commits only when it has sent
 	// all rows, so on a slow line the leases could otherwise be over by then.
@@ -33,11 +33,9 @@ func (r *rowKeys) add(destination, key, id string) {
 // renewLeases must not run while outcomes are recorded, or it could overwrite their retry times.
 func (d *dispatcher) renewLeases(ctx context.Context) {
 	var all rowKeys
-	for key, value := range d.leases.Range {
+	for key := range d.leases.Range {
 		held, _ := key.(*rowKeys)
-		if since, _ := value.(time.Time); time.Since(since) > time.Second { // most rows are gone sooner
-			all = rowKeys{append(all.destinations, held.destinations...), append(all.keys, held.keys...), append(all.ids, held.ids...)}
-		}
+		all = rowKeys{append(all.destinations, held.destinations...), append(all.keys, held.keys...), append(all.ids, held.ids...)}
 	}
 	if len(all.ids) > 0 {
 		d.execWithRetry(ctx, renewLeasesSQL, all.destinations, all.keys, all.ids)

@@ -113,7 +113,7 @@ func (s *scheduler) claim(ctx context.Context, d *dispatcher, gotRow func()) (ba
 	}
 	s.reportSkipped(ctx, due)
 	if len(runs.ids) > 0 {
-		d.leases.Store(&runs, time.Now())
+		d.leases.Store(&runs, nil)
 		defer d.leases.Delete(&runs)
 		var rows pgx.Rows
 		if rows, err = s.pool.Query(ctx, s.timers.inSchema(claimedRunsSQL), runs.destinations, runs.keys, runs.ids); err == nil {

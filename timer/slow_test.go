@@ -116,6 +116,9 @@ func TestFaultLeasesLastWhileTheBrokerConfirms(t *testing.T) {
 	stop := b.relay(b.narrowPublisher(15_000), timer.RelayConfig{})
 	b.await(func() bool { return b.count("timers") == 0 }, "nothing is claimed")
 	stopOther := b.relay(newPublisher(t, b.url), timer.RelayConfig{})
+	b.await(func() bool {
+		return b.ask(b.pool, `SELECT (count(DISTINCT retry_at) = count(DISTINCT due) AND count(DISTINCT due) > 1)::text FROM ladder.outbox`) == "true"
+	}, "a renewal must not merge groups, or a relay that takes over could split one")
 	b.awaitEmpty()
 	stop()
 	stopOther()
