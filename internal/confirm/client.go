@@ -92,9 +92,7 @@ func (c *Client) Send(ctx context.Context, m *Message) error {
 		if !retry {
 			return err
 		}
-		if errors.Is(err, ErrBacklog) {
-			last = cmp.Or(last, err) // the reason for the retry says more
-		} else if err != nil {
+		if err != nil && (last == nil || !errors.Is(err, ErrBacklog)) { // the reason for a retry says more
 			last = err
 		}
 		if errors.Is(err, ErrNacked) && m.Exchange != "" && m.Setup.Exchange(m.Exchange).MultiQueue {
@@ -155,13 +153,10 @@ const minNackDelay, maxNackDelay = 300 * time.Millisecond, time.Minute
 func (b *nackBackoff) next(ctx context.Context) time.Duration {
 	b.delay = min(max(3*b.delay, minNackDelay), maxNackDelay)
 	wait := b.delay/2 + rand.N(b.delay)
-	deadline, hasDeadline := ctx.Deadline()
-	if batch, ok := ctx.(*Batch); ok && !hasDeadline {
-		deadline, hasDeadline = *batch.deadline.Load(), true
-	}
+	deadline := *deadlineOf(ctx).Load()
 	left := time.Until(deadline)
 	switch latest := left - left/10; {
-	case !hasDeadline || wait < latest:
+	case wait < latest:
 		return wait
 	case deadline.Equal(b.usedDeadline):
 		return left + minNackDelay // wait past the deadline, so that a retry follows only if a Batch extends it

@@ -25,7 +25,7 @@ type connection struct {
 	progress       progress
 	lastResponseAt atomic.Int64 // when the broker last answered, in nanoseconds since 1970
 	largeBytes     atomic.Int64 // the total size of the large bodies in flight; see largeBody
-	windowBytes    atomic.Int64
+	windowBytes    atomic.Int64 // the same for all bodies
 	maxChannels    int
 
 	mu               sync.Mutex // guards the fields below
@@ -144,7 +144,7 @@ func (c *connection) stallErr(pc *publishChannel, m *Message) error {
 }
 
 func (c *connection) mustGoAlone(m *Message) bool {
-	return m.OwnChannel || m.connectionCloses > 0 || c.limits.wasRefused(m.Destination)
+	return m.OwnChannel || m.connectionCloses > 1 || c.limits.wasRefused(m.Destination)
 }
 
 func (c *connection) channelFor(m *Message) *publishChannel {
@@ -169,8 +169,8 @@ func (c *connection) channelFor(m *Message) *publishChannel {
 }
 
 // maxDedicatedChannels returns how many channels may be dedicated to one exchange each. One more
-// channel is the quarantine channel, which is isolated and takes the messages
-// that the broker is likely to refuse. The rest are overflow channels, shared by further exchanges.
+// channel is the quarantine channel, which is isolated and takes the messages that the broker is
+// likely to refuse. The rest are overflow channels, shared by further exchanges.
 func (c *connection) maxDedicatedChannels() int { return (c.maxChannels - 1) / 2 }
 
 // overflowKey maps a channelKey to a shared channel, for use when all dedicated channels are taken.
@@ -224,18 +224,18 @@ func (c *connection) handleReturn(ctx context.Context, m *Message) (retry bool, 
 func (c *connection) handleChannelClose(ctx context.Context, m *Message, pc *publishChannel) (retry bool, err error) {
 	<-pc.closed
 	refused := asPublishRefusal(pc.closeErr)
-	isCause, amongMany := pc.wasClosedBecauseOf(m, refused), pc.unconfirmed.Load() > baseWindow
+	isCause := pc.wasClosedBecauseOf(m, refused)
 	switch {
 	case refused == nil:
 	case c.limits.recordMaxSize(refused):
 		if err := c.limits.checkSize(m); err != nil {
 			return false, err
 		}
-	case !refused.Recover && amongMany:
-		m.suspect = true
 	case !refused.Recover: // the broker closed the whole connection, so any message may be the cause
 		m.connectionCloses++
-		if m.connectionCloses > 2 { // m is the cause: the last two times, it was alone on the quarantine channel
+		if isCause && m.connectionCloses == 1 {
+			m.connectionCloses++ // skip the attempt among other suspects
+		} else if m.connectionCloses > 3 { // m is the cause: the last two times, it was alone on the quarantine channel
 			m.MaybeSent = true
 			return false, fmt.Errorf("%w: %w", ErrInvalidMessage, refused)
 		}
@@ -250,7 +250,7 @@ func (c *connection) handleChannelClose(ctx context.Context, m *Message, pc *pub
 	case isCause:
 		return false, fmt.Errorf("%w: %w", ErrInvalidMessage, refused)
 	case mayConcernKey(refused, m.Key) || m.interruptedByOther:
-		m.suspect, m.OwnChannel = true, !amongMany
+		m.suspect, m.OwnChannel = true, pc.unconfirmed.Load() <= baseWindow
 	default:
 		// Another message was the cause. If that happens again, m moves to an isolated channel.
 		m.interruptedByOther = true

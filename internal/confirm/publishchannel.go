@@ -42,7 +42,7 @@ type channelKey struct {
 	// overflow is the number of an overflow channel, from 1, or 0 for any other channel. Exchanges
 	// share the overflow channels when the broker allows too few channels.
 	overflow int
-	// isolated allows one message in flight, so a refusal must be about that one, or a few suspects.
+	// An isolated channel carries one message or a few suspects, to find the cause of a refusal.
 	isolated bool
 }
 
@@ -157,7 +157,7 @@ type attempt struct {
 	body          []byte // a copy, because the write can outlast Send
 	size          int64  // of the body
 	channel       *publishChannel
-	deadline      *atomic.Pointer[time.Time] // of the caller's context, or nil
+	deadline      *atomic.Pointer[time.Time] // of the caller's context
 	grantedAt     time.Time
 	alone         bool            // no other attempt may be in flight beside this one
 	number        int64           // the position in the write order

@@ -37,6 +37,7 @@ type window struct {
 	lastWriteDone <-chan struct{} // writeDone of the newest attempt that got a slot
 	granted       int64           // how many attempts have got a slot
 	confirmTime   time.Duration   // from a slot to its confirm; it rises at once, and falls within a round trip
+	wideUntil     time.Time       // ahead of the clock while about 50 prompt confirms a second arrive
 	draining      bool            // no attempt gets a slot any more
 }
 
@@ -45,7 +46,9 @@ func (w *window) enqueue(a *attempt) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	a.message.behindOthers, a.waiter = len(w.inFlight) > 0, w.waiting.PushBack(a)
-	w.grant()
+	if w.admits(a) { // spares a full window the search
+		w.grant()
+	}
 }
 
 // cancelWait ends the wait for a slot. It returns false if the attempt has got one in the meantime.
@@ -62,6 +65,9 @@ func (w *window) release(a *attempt) {
 	defer w.mu.Unlock()
 	if took := time.Since(a.grantedAt); a.outcome == confirmed {
 		w.confirmTime = max(took, w.confirmTime-w.confirmTime/time.Duration(len(w.inFlight)))
+		// A prompt confirm earns 20 ms, and a slow one costs time. A channel at rest owes 333 ms.
+		credit := max(time.Until(w.wideUntil), -time.Second/3) + (2*time.Second-took)/100
+		w.wideUntil = time.Now().Add(min(credit, time.Second))
 	}
 	i := slices.Index(w.inFlight, a)
 	w.inFlight = slices.Delete(w.inFlight, i, i+1)
@@ -75,7 +81,7 @@ func (w *window) release(a *attempt) {
 func (w *window) grant() {
 	for w.waiting.Len() > 0 && len(w.inFlight) < maxInFlight && !w.draining {
 		a := w.next()
-		if len(w.inFlight) > 0 && !w.admits(a) {
+		if !w.admits(a) {
 			return
 		}
 		w.waiting.Remove(a.waiter)
@@ -91,11 +97,11 @@ func (w *window) grant() {
 // next returns the oldest waiting attempt whose caller has time for a confirm. Under overload, the
 // very oldest is always about to give up, so each slot would carry a message whose publish fails.
 func (w *window) next() *attempt {
-	confirmedBy := time.Now().Add(w.confirmTime*5/4 + 10*time.Millisecond)
+	confirmedBy := time.Now().Add(w.confirmTime*9/8 + 15*time.Millisecond)
 	found := w.oldest(func(a *attempt) bool {
-		return a.deadline == nil || a.message.LingerUntil != nil || a.deadline.Load().After(confirmedBy)
+		return a.message.LingerUntil != nil || a.deadline.Load().After(confirmedBy)
 	})
-	// The deadline of a Batch can move during that search, and its messages must stay in order.
+	// The messages of a Batch share a deadline that can move during that search. Keep their order.
 	return w.oldest(func(a *attempt) bool { return a.deadline == found.deadline })
 }
 
@@ -112,14 +118,15 @@ func (w *window) oldest(matches func(*attempt) bool) *attempt {
 
 // admits reports whether an attempt may join those in flight.
 func (w *window) admits(a *attempt) bool {
-	n, oldest, shared := len(w.inFlight), w.inFlight[0], w.key.group > 0 || w.key.overflow > 0
-	if w.key.isolated {
-		return n < suspectWindow && !a.alone && !oldest.alone
+	n, shared := len(w.inFlight), w.key.group > 0 || w.key.overflow > 0
+	if n == 0 || w.key.isolated {
+		return n == 0 || (n < suspectWindow && !a.alone && !w.inFlight[0].alone)
 	}
-	// A slow queue gains nothing from more slots, and its neighbours would have to keep its pace.
-	slow := a.message.Destination == oldest.message.Destination && time.Since(oldest.grantedAt) > stallTimeout/2
-	mayWiden := !slow && w.granted-oldest.number < maxInFlight && w.bytes.Load()+a.size <= wideWindowBytes
-	return !shared || n < baseWindow || mayWiden
+	// A slow queue gains nothing from more slots. Its neighbours would have to keep its pace, and
+	// other publishers would wait so long behind its messages that they would take it for dead.
+	quick := time.Now().Before(w.wideUntil)
+	fits := w.granted-w.inFlight[0].number < maxInFlight && w.bytes.Load()+a.size <= wideWindowBytes
+	return !shared || n < baseWindow || (quick && fits)
 }
 
 // drain stops new attempts, and waits for the messages in flight or for the timeout.

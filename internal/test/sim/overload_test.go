@@ -15,7 +15,7 @@ import (
 
 // offer calls publish at a multiple of what the window carries, for 30 round trips. It returns the
 // successes of the last ten, as a share of what the window carries.
-func offer(multiple int, roundTrip time.Duration, publish func() error) float64 {
+func offer(multiple int, publish func() error) float64 {
 	const window = 200
 	var calls sync.WaitGroup
 	var succeeded atomic.Int64
@@ -30,7 +30,7 @@ func offer(multiple int, roundTrip time.Duration, publish func() error) float64 
 					succeeded.Add(1)
 				}
 			})
-			time.Sleep(roundTrip / time.Duration(multiple*window))
+			time.Sleep(farRoundTrip / time.Duration(multiple*window))
 		}
 	}
 	defer calls.Wait()
@@ -39,11 +39,11 @@ func offer(multiple int, roundTrip time.Duration, publish func() error) float64 
 
 func TestOverloadFailsOnlyTheExcess(t *testing.T) {
 	t.Parallel()
-	for _, limit := range []time.Duration{400 * time.Millisecond, 2 * time.Second} {
+	for _, limit := range []time.Duration{500 * time.Millisecond, 2 * time.Second} {
 		farAway(t, func(s farSite) {
 			message := s.numbered(orders, 1, 0)
 			var unknown atomic.Int64
-			share := offer(2, farRoundTrip, func() error {
+			share := offer(2, func() error {
 				err := s.sendWithin(limit, message)[0]
 				if err != nil && !ladder.SafeToRetry(err) {
 					unknown.Add(1)
@@ -59,10 +59,10 @@ func TestOverloadFailsOnlyTheExcess(t *testing.T) {
 func TestOverloadFailsOnlyTheExcessOfBatchesWithoutADeadline(t *testing.T) {
 	t.Parallel()
 	farAway(t, func(s farSite) {
-		const roundTrip = 4 * time.Second // so that the Timeout of 30 seconds is soon reached
-		s.broker.update(func() { s.broker.roundTrip = roundTrip })
+		s = s.withPublisher(ladder.PublisherConfig{Timeout: 2 * time.Second, Passive: true})
+		defer s.disconnect()
 		batch := s.numbered(orders, 1, 0)
-		assert.Greater(s.t, offer(2, roundTrip, func() error { return s.PublishBatch(s.t.Context(), batch) }), 0.95)
+		assert.Greater(s.t, offer(2, func() error { return s.PublishBatch(s.t.Context(), batch) }), 0.95)
 	})
 }
 
@@ -71,7 +71,7 @@ func TestBatchKeepsItsOrderUnderOverload(t *testing.T) {
 	farAway(t, func(s farSite) {
 		go s.sendWithin(2*time.Second, s.numbered(neighbour, 3000, 0))
 		message := s.numbered(orders, 1, 0)
-		offer(1, farRoundTrip, func() error { return s.sendWithin(time.Second, message)[0] })
+		offer(1, func() error { return s.sendWithin(time.Second, message)[0] })
 		assert.Greater(s.t, s.requireInOrder(neighbour), 1000)
 	})
 }
@@ -79,6 +79,7 @@ func TestBatchKeepsItsOrderUnderOverload(t *testing.T) {
 func TestOldestCallerGetsTheSlotIfNoneHasTime(t *testing.T) {
 	t.Parallel()
 	farAway(t, func(s farSite) {
+		s.widen(orders)
 		s.sendWithin(farRoundTrip+time.Millisecond, s.numbered(orders, 600, 0))
 		assert.Equal(s.t, 400, s.requireInOrder(orders))
 	})

@@ -124,11 +124,9 @@ func TestSlowRefusalOfASetupReachesTheWholeBatch(t *testing.T) {
 	t.Parallel()
 	farAway(t, func(s farSite) {
 		s.broker.update(func() { s.broker.roundTrip = 1100 * time.Millisecond })
-		p, err := ladder.NewPublisher(s.ladder, ladder.PublisherConfig{Connection: s.connect(&client{name: "other"}), Exchange: "missing"})
-		require.NoError(s.t, err)
-		defer func() { assert.NoError(s.t, p.Close(s.t.Context())) }()
-		require.ErrorIs(s.t, p.Ping(s.t.Context()), ladder.ErrTopologyMissing)
-		s.Publisher = p
+		s = s.withPublisher(ladder.PublisherConfig{Exchange: "missing"})
+		defer s.disconnect()
+		require.ErrorIs(s.t, s.Ping(s.t.Context()), ladder.ErrTopologyMissing)
 		for _, err := range s.sendWithin(20*time.Second, s.numbered(orders, 40, 0)) {
 			require.ErrorIs(s.t, err, ladder.ErrTopologyMissing)
 		}

@@ -46,11 +46,9 @@ func farAway(t *testing.T, test func(farSite)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := farSite{simulation: newSimulation(t, &scenario{version: newVersion, ladderType: ladder.Quorum}, new(history))}
 		s.broker.roundTrip = farRoundTrip
-		var err error
-		s.Publisher, err = ladder.NewPublisher(s.ladder, ladder.PublisherConfig{Connection: s.connect(&client{name: "publisher"})})
-		require.NoError(t, err)
+		s = s.withPublisher(ladder.PublisherConfig{})
 		defer time.Sleep(stallLimit)
-		defer func() { assert.NoError(t, s.Close(t.Context())) }()
+		defer s.disconnect()
 		for _, name := range []string{orders, mails, neighbour} {
 			require.NoError(t, s.PublishBatch(t.Context(), s.numbered(name, 1, 0))) // it is parked
 			key, err := s.ladder.BindingKey(name)
@@ -98,6 +96,28 @@ func (s farSite) requireInOrder(queue string) int {
 	}
 	return len(numbers)
 }
+
+// widen sends enough quick messages to open the whole window of a destination, and drops them.
+func (s farSite) widen(destinations ...string) {
+	var messages []ladder.Message
+	for _, name := range destinations {
+		messages = append(messages, s.numbered(name, 100, 0)...)
+	}
+	require.NoError(s.t, s.PublishBatch(s.t.Context(), messages))
+	for _, name := range destinations {
+		s.broker.update(func() { s.broker.queues[name].ready = nil })
+	}
+}
+
+// withPublisher returns the site with a publisher on another connection, which the caller closes.
+func (s farSite) withPublisher(config ladder.PublisherConfig) farSite {
+	config.Connection = s.connect(&client{name: "publisher"})
+	p, err := ladder.NewPublisher(s.ladder, config)
+	require.NoError(s.t, err)
+	return farSite{s.simulation, p}
+}
+
+func (s farSite) disconnect() { assert.NoError(s.t, s.Close(s.t.Context())) }
 
 func (s farSite) slowDownOrders(gap time.Duration) {
 	s.broker.update(func() { s.broker.queues[orders].confirmGap = gap })

@@ -3,6 +3,7 @@ package sim_test
 import (
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -17,9 +18,9 @@ func TestMessagesWithoutADelayGetTheWholeWindow(t *testing.T) {
 	for size, window := range map[int]int{256: 200, 8 << 10: 64, 20_000: 32} {
 		farAway(t, func(s farSite) {
 			began := time.Now()
-			require.NoError(s.t, s.PublishBatch(s.t.Context(), s.numbered(orders, 10*window, size)))
+			require.NoError(s.t, s.PublishBatch(s.t.Context(), s.numbered(orders, 32+9*window, size)))
 			assert.Equal(s.t, 10*farRoundTrip, time.Since(began), "bodies of %d bytes", size)
-			assert.Equal(s.t, 10*window, s.requireInOrder(orders))
+			assert.Equal(s.t, 32+9*window, s.requireInOrder(orders))
 		})
 	}
 }
@@ -27,6 +28,7 @@ func TestMessagesWithoutADelayGetTheWholeWindow(t *testing.T) {
 func TestChannelsShareTheLimitOnUnconfirmedBytes(t *testing.T) {
 	t.Parallel()
 	farAway(t, func(s farSite) {
+		s.widen(orders, mails)
 		s.sendWithin(time.Millisecond, s.numbered(orders, 200, 4<<10))
 		s.sendWithin(time.Millisecond, s.numbered(mails, 200, 4<<10))
 		assert.Len(s.t, s.stored(orders), 128)
@@ -40,8 +42,9 @@ func TestWindowStaysNearTheMessagesOfADeadQueue(t *testing.T) {
 	for stuck, passing := range map[int]int{5: 500, 31: 500, 32: 168, 150: 50, 300: 0} {
 		farAway(t, func(s farSite) {
 			s.broker.update(func() { s.broker.roundTrip = time.Millisecond })
+			s.widen(orders)
 			s.slowDownOrders(never)
-			s.sendWithin(time.Second, s.numbered(orders, stuck, 0))
+			s.sendWithin(time.Millisecond, s.numbered(orders, stuck, 0))
 			s.sendWithin(time.Second, s.numbered(neighbour, 500, 0))
 			assert.Equal(s.t, passing, s.requireInOrder(neighbour), "behind %d messages", stuck)
 		})
@@ -57,6 +60,7 @@ func TestOneRefusalFarAwayFailsNoOtherPublish(t *testing.T) {
 					t.Parallel()
 					farAway(t, func(s farSite) {
 						s.broker.update(func() { s.broker.confirmDelay = promptly })
+						s.widen(orders)
 						messages := s.numbered(orders, 400, 0)
 						for i := range messages {
 							messages[i].Delay = delay
@@ -77,8 +81,58 @@ func TestSlowQueueFallsBackToASmallWindow(t *testing.T) {
 	t.Parallel()
 	farAway(t, func(s farSite) {
 		s.broker.update(func() { s.broker.roundTrip = time.Millisecond })
+		s.widen(orders)
 		s.slowDownOrders(time.Second / 5)
 		s.sendWithin(time.Minute, s.numbered(orders, 1000, 0))
 		assert.Empty(s.t, failures(s.sendWithin(2*time.Second, s.numbered(neighbour, 1000, 0))))
+	})
+}
+
+func TestSlowQueueNeverGetsTheWholeWindow(t *testing.T) {
+	t.Parallel()
+	farAway(t, func(s farSite) {
+		s.broker.update(func() { s.broker.roundTrip = time.Millisecond })
+		s.widen(orders)
+		time.Sleep(2 * time.Second)
+		s.slowDownOrders(time.Second / 5)
+		s.sendWithin(10*time.Second, s.numbered(orders, 1000, 0))
+		assert.Empty(s.t, failures(s.sendWithin(2*time.Second, s.numbered(neighbour, 1000, 0))))
+	})
+}
+
+// Behind the whole window of another publisher, a publisher would take the queue for dead.
+func TestPublishersShareASlowQueueWithoutDuplicates(t *testing.T) {
+	t.Parallel()
+	for perSecond, publishers := range map[time.Duration]int{5: 2, 15: 2, 50: 4, 200: 20} {
+		farAway(t, func(s farSite) {
+			s.slowDownOrders(time.Second / perSecond)
+			var sending sync.WaitGroup
+			for range publishers {
+				other := s.withPublisher(ladder.PublisherConfig{Passive: true})
+				sending.Go(func() {
+					defer other.disconnect()
+					assert.NoError(s.t, other.PublishBatch(s.t.Context(), s.numbered(orders, 300, 0)))
+				})
+				time.Sleep(100 * time.Millisecond)
+			}
+			sending.Wait()
+			assert.Len(s.t, s.stored(orders), 300*publishers)
+		})
+	}
+}
+
+func TestClosedConnectionFailsNoPublishToOtherDestinations(t *testing.T) {
+	t.Parallel()
+	farAway(t, func(s farSite) {
+		s.broker.update(func() { s.broker.confirmDelay = promptly })
+		messages := s.numbered(orders, 200, 0)
+		for i := range messages {
+			messages[i].Destination = fmt.Sprint("d", i%16)
+		}
+		require.NoError(s.t, s.PublishBatch(s.t.Context(), messages)) // opens the channels
+		messages[0].Publishing.Body = []byte(closesConnection)
+		errs := s.sendWithin(30*time.Second, messages)
+		require.ErrorIs(s.t, errs[0], ladder.ErrInvalidMessage)
+		assert.Empty(s.t, failures(errs[1:]))
 	})
 }

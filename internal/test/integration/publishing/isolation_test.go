@@ -229,11 +229,12 @@ func TestDeadNeighbourDoesNotStopTheConnection(t *testing.T) {
 	proxy.Refuse() // a new connection would hide the fault
 	resume := suspendQueue(t, broker, url, dead)
 
-	batch := append(slices.Repeat([]ladder.Message{{Destination: dead}}, 40), slices.Repeat([]ladder.Message{{Destination: neighbour}}, 1000)...)
+	busy := slices.Repeat([]ladder.Message{{Destination: neighbour}}, 1000) // its confirms open the window
+	batch := slices.Concat(busy, slices.Repeat([]ladder.Message{{Destination: dead}}, 40), busy)
 	ctx, sent := testwait.Context(t), make(chan error, 1)
 	go func() { sent <- p.PublishBatch(ctx, batch) }()
 	others := gather(t, p, 10, time.Hour)
-	require.True(t, testwait.Poll(testwait.Limit, func() bool { return fixture.MessagesIn(t, ch, neighbour) >= 160 }), "the window has 200 messages")
+	require.True(t, testwait.Poll(testwait.Limit, func() bool { return fixture.MessagesIn(t, ch, neighbour) >= len(busy) }))
 	before := others.Confirmed()
 	require.Eventually(t, func() bool { return others.Confirmed() > before+200 }, testwait.Limit, 10*time.Millisecond)
 	resume()
