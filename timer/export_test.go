@@ -35,3 +35,6 @@ func LastAttempt(err error) int32 { return maxAttemptsFor(err) }
 func PruneHandled(ctx context.Context, t *Timers, pool *pgxpool.Pool) (time.Duration, error) {
 	return (&Relay{timers: t, pool: &relayPool{pool, pool}}).pruneHandled(ctx)
 }
+
+// ClaimRetriesSQL returns the statements with which a relay claims from the outbox table.
+func ClaimRetriesSQL(t *Timers) string { return forceIndexScanSQL + ";" + t.inSchema(claimRetriesSQL) }

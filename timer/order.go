@@ -60,7 +60,7 @@ const (
 //   - "picked" adds the other messages of these groups, and reads one row more than a batch holds.
 //   - "cut" finds the group of that extra row. That group does not fit, so it is left for the next
 //     claim. A group is split only if it is larger than a whole batch, which can happen if several
-//     transactions get the same due time.
+//     transactions get the same time. After Resend these can be very many, so "few" has a limit.
 func lockDueTimersSQL(table, due, isDue string) string {
 	return `
 WITH picked AS MATERIALIZED (
@@ -70,7 +70,8 @@ WITH picked AS MATERIALIZED (
         FROM ` + table + ` WHERE ` + isDue + `
     ) AS candidates, LATERAL (
         SELECT ctid AS head FROM ` + table + ` WHERE ctid = CASE WHEN grouped
-            THEN (SELECT ctid FROM ` + table + ` WHERE ` + due + ` = head_due AND ` + inGroupSQL + ` ORDER BY ` + groupOrderSQL + ` LIMIT 1) ELSE found END
+            THEN (SELECT ctid FROM (SELECT ctid, message_id FROM ` + table + ` WHERE ` + due + ` = head_due AND ` + inGroupSQL + ` LIMIT 2000) AS few
+                ORDER BY ` + groupOrderSQL + ` LIMIT 1) ELSE found END
         AND ` + due + ` IS NOT DISTINCT FROM head_due FOR UPDATE SKIP LOCKED
     ) AS heads, LATERAL (
         SELECT head AS member WHERE NOT grouped UNION ALL

@@ -191,6 +191,21 @@ func TestAGroupLargerThanABatchIsSent(t *testing.T) {
 	require.Len(t, inbox.wait(t, 600), 600)
 }
 
+// Resend gives all messages one retry time, so they look like a single group.
+func TestAClaimDoesNotReadAllRetries(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.run(`INSERT INTO ladder.outbox SELECT 'mail', i::text, date_trunc('second', now()), '00000000-0000-8000-8000-000000000000', '', '{}', '', now()
+		FROM generate_series(1, 20000) AS i`)
+	tx := s.openTx()
+	claimed, err := tx.Exec(t.Context(), timer.ClaimRetriesSQL(s.timers))
+	require.NoError(t, err)
+	require.EqualValues(t, 500, claimed.RowsAffected())
+	read, err := strconv.Atoi(s.ask(tx, `SELECT (seq_tup_read + idx_tup_fetch)::text FROM pg_stat_xact_user_tables WHERE relid = 'ladder.outbox'::regclass`))
+	require.NoError(t, err)
+	require.Less(t, read, 5000)
+}
+
 type sentCounter struct {
 	timer.NopObserver
 	sent atomic.Int64
