@@ -166,7 +166,7 @@ func (d *dispatcher) publishDue(ctx context.Context) (claimed int, took time.Dur
 		}
 		begun := time.Now()
 		// A cancelled claim can leave timers unsent until their leases end, so it may outlast ctx.
-		claiming, cancel := context.WithCancel(d.finishing)
+		claiming, cancel := context.WithCancel(d.writing)
 		silence := time.AfterFunc(databaseTimeout, cancel)
 		batch, rows, err := d.claim(claiming, d, func() { silence.Reset(databaseTimeout) }) //nolint:contextcheck // see above
 		cancel()
