@@ -92,7 +92,7 @@ func (c *Client) Send(ctx context.Context, m *Message) error {
 		if !retry {
 			return err
 		}
-		if err != nil && (last == nil || !errors.Is(err, ErrBacklog)) { // the reason for a retry says more
+		if err != nil && (m.Attempts == 0 || last == nil || !errors.Is(err, ErrBacklog)) { // the reason for a retry says more
 			last = err
 		}
 		if errors.Is(err, ErrNacked) && m.Exchange != "" && m.Setup.Exchange(m.Exchange).MultiQueue {

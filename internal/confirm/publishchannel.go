@@ -51,7 +51,7 @@ var quarantineKey = channelKey{isolated: true}
 
 func newPublishChannel(c *connection, key channelKey) *publishChannel {
 	pc := &publishChannel{
-		connection: c, window: window{key: key, bytes: &c.windowBytes},
+		connection: c, window: window{key: key},
 		opened: make(chan struct{}), closed: make(chan struct{}),
 	}
 	go pc.run()

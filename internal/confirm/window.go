@@ -28,8 +28,7 @@ const (
 // in the order in which they get their slots.
 type window struct {
 	key     channelKey
-	bytes   *atomic.Int64 // the size of the bodies in all windows of the connection
-	movedAt atomic.Int64  // when a slot was last taken or freed, in nanoseconds since 1970
+	movedAt atomic.Int64 // when a slot was last taken or freed, in nanoseconds since 1970
 
 	mu            sync.Mutex      // guards the fields below
 	inFlight      []*attempt      // attempts with a slot, the oldest first
@@ -71,7 +70,7 @@ func (w *window) release(a *attempt) {
 	}
 	i := slices.Index(w.inFlight, a)
 	w.inFlight = slices.Delete(w.inFlight, i, i+1)
-	w.bytes.Add(-a.size)
+	a.channel.windowBytes.Add(-a.size)
 	w.movedAt.Store(time.Now().UnixNano())
 	w.grant()
 }
@@ -85,7 +84,7 @@ func (w *window) grant() {
 			return
 		}
 		w.waiting.Remove(a.waiter)
-		w.bytes.Add(a.size)
+		a.channel.windowBytes.Add(a.size)
 		w.inFlight = append(w.inFlight, a)
 		w.movedAt.Store(time.Now().UnixNano())
 		a.grantedAt, a.number, w.granted = time.Now(), w.granted, w.granted+1
@@ -125,7 +124,7 @@ func (w *window) admits(a *attempt) bool {
 	// A slow queue gains nothing from more slots. Its neighbours would have to keep its pace, and
 	// other publishers would wait so long behind its messages that they would take it for dead.
 	quick := time.Now().Before(w.wideUntil)
-	fits := w.granted-w.inFlight[0].number < maxInFlight && w.bytes.Load()+a.size <= wideWindowBytes
+	fits := w.granted-w.inFlight[0].number < maxInFlight && a.channel.windowBytes.Load()+a.size <= wideWindowBytes
 	return !shared || n < baseWindow || (quick && fits)
 }
 
