@@ -125,7 +125,7 @@ func (pc *publishChannel) send(ctx context.Context, m *Message) outcome {
 	case <-pc.closed:
 	case <-ctx.Done():
 	}
-	if pc.window.cancelWait(a) {
+	if !isClosed(a.slotGranted) && pc.window.cancelWait(a) {
 		return unsent
 	}
 	a.body = bytes.Clone(m.Publishing.Body)
@@ -184,7 +184,7 @@ type attempt struct {
 func (a *attempt) run(ctx context.Context) {
 	pc := a.channel
 	defer func() {
-		pc.window.release(a)
+		pc.window.release(a, time.Now())
 		close(a.done)
 	}()
 	if a.size >= largeBody {

@@ -45,8 +45,8 @@ func (w *window) enqueue(a *attempt) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	a.message.behindOthers, a.waiter = len(w.inFlight) > 0, w.waiting.PushBack(a)
-	if w.admits(a) { // spares a full window the search
-		w.grant()
+	if now := time.Now(); w.admits(a, now) { // spares a full window the search
+		w.grant(now)
 	}
 }
 
@@ -59,35 +59,34 @@ func (w *window) cancelWait(a *attempt) bool {
 }
 
 // release frees the slot of an attempt.
-func (w *window) release(a *attempt) {
+func (w *window) release(a *attempt, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if took := time.Since(a.grantedAt); a.outcome == confirmed {
+	if took := now.Sub(a.grantedAt); a.outcome == confirmed {
 		w.confirmTime = max(took, w.confirmTime-w.confirmTime/time.Duration(len(w.inFlight)))
 		// A prompt confirm earns 20 ms, and a slow one costs time. A channel at rest owes 333 ms.
-		credit := max(time.Until(w.wideUntil), -time.Second/3) + (2*time.Second-took)/100
-		w.wideUntil = time.Now().Add(min(credit, time.Second))
+		credit := max(w.wideUntil.Sub(now), -time.Second/3) + (2*time.Second-took)/100
+		w.wideUntil = now.Add(min(credit, time.Second))
 	}
 	i := slices.Index(w.inFlight, a)
 	w.inFlight = slices.Delete(w.inFlight, i, i+1)
 	a.channel.windowBytes.Add(-a.size)
-	w.movedAt.Store(time.Now().UnixNano())
-	w.grant()
+	w.grant(now)
 }
 
 // grant hands out the free slots. An attempt gets its position in the write order here, before its
 // goroutine wakes, because goroutines do not run in the order in which they are woken.
-func (w *window) grant() {
+func (w *window) grant(now time.Time) {
+	w.movedAt.Store(now.UnixNano())
 	for w.waiting.Len() > 0 && len(w.inFlight) < maxInFlight && !w.draining {
-		a := w.next()
-		if !w.admits(a) {
+		a := w.next(now)
+		if !w.admits(a, now) {
 			return
 		}
 		w.waiting.Remove(a.waiter)
 		a.channel.windowBytes.Add(a.size)
 		w.inFlight = append(w.inFlight, a)
-		w.movedAt.Store(time.Now().UnixNano())
-		a.grantedAt, a.number, w.granted = time.Now(), w.granted, w.granted+1
+		a.grantedAt, a.number, w.granted = now, w.granted, w.granted+1
 		a.prevWriteDone, w.lastWriteDone = w.lastWriteDone, a.writeDone
 		close(a.slotGranted)
 	}
@@ -95,8 +94,8 @@ func (w *window) grant() {
 
 // next returns the oldest waiting attempt whose caller has time for a confirm. Under overload, the
 // very oldest is always about to give up, so each slot would carry a message whose publish fails.
-func (w *window) next() *attempt {
-	confirmedBy := time.Now().Add(w.confirmTime*9/8 + 15*time.Millisecond)
+func (w *window) next(now time.Time) *attempt {
+	confirmedBy := now.Add(w.confirmTime*9/8 + 15*time.Millisecond)
 	found := w.oldest(func(a *attempt) bool {
 		return a.message.LingerUntil != nil || a.deadline.Load().After(confirmedBy)
 	})
@@ -116,16 +115,16 @@ func (w *window) oldest(matches func(*attempt) bool) *attempt {
 }
 
 // admits reports whether an attempt may join those in flight.
-func (w *window) admits(a *attempt) bool {
+func (w *window) admits(a *attempt, now time.Time) bool {
 	n, shared := len(w.inFlight), w.key.group > 0 || w.key.overflow > 0
 	if n == 0 || w.key.isolated {
 		return n == 0 || (n < suspectWindow && !a.alone && !w.inFlight[0].alone)
 	}
 	// A slow queue gains nothing from more slots. Its neighbours would have to keep its pace, and
 	// other publishers would wait so long behind its messages that they would take it for dead.
-	quick := time.Now().Before(w.wideUntil)
+	quick := now.Before(w.wideUntil)
 	fits := w.granted-w.inFlight[0].number < maxInFlight && a.channel.windowBytes.Load()+a.size <= wideWindowBytes
-	return !shared || n < baseWindow || (quick && fits)
+	return n < baseWindow || (!shared && n < maxInFlight) || (quick && fits)
 }
 
 // drain stops new attempts, and waits for the messages in flight or for the timeout.
