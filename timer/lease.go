@@ -13,7 +13,7 @@ const (
 	leaseSQL = `(SELECT clock_timestamp() + interval '30 s')`
 
 	renewInterval  = 5 * time.Second
-	renewLeasesSQL = `UPDATE ladder.outbox SET retry_at = ` + leaseSQL + ` - (due - date_trunc('second', due)) WHERE isfinite(retry_at) AND ` + hasRowKeySQL
+	renewLeasesSQL = `UPDATE ladder.outbox SET retry_at = ` + leaseSQL + ` - (due - date_trunc('second', due)) FROM ` + joinRowKeysSQL + ` AND isfinite(retry_at)`
 
 	// renewSlowClaimSQL follows a claim in its transaction. PostgreSQL commits only when it has sent
 	// all rows, so on a slow line the leases could otherwise be over by then.
@@ -24,7 +24,8 @@ WHERE (SELECT clock_timestamp() > now() + interval '1 s') AND retry_at >= now() 
 // rowKeys names rows of the outbox table, with one array for each column of its primary key.
 type rowKeys struct{ destinations, keys, ids []string }
 
-const hasRowKeySQL = `(destination, key, message_id) IN (SELECT * FROM unnest($1::text[], $2::text[], $3::text[]::uuid[]))`
+// joinRowKeysSQL avoids IN, whose cached plan takes quadratic time if the table was empty before.
+const joinRowKeysSQL = `unnest($1::text[], $2::text[], $3::text[]) AS given (d, k, id) WHERE destination = d AND key = k AND message_id = id::uuid`
 
 func (r *rowKeys) add(destination, key, id string) {
 	r.destinations, r.keys, r.ids = append(r.destinations, destination), append(r.keys, key), append(r.ids, id)

@@ -126,7 +126,7 @@ AND retry_at > clock_timestamp() + greatest(interval '30 s', power(2, least(atte
 
 // Statements that record the result of a publish.
 const (
-	deleteSentSQL = `DELETE FROM ladder.outbox WHERE ` + hasRowKeySQL
+	deleteSentSQL = `DELETE FROM ladder.outbox USING ` + joinRowKeysSQL
 
 	// recordUnsentSQL doubles the retry delay with each attempt, from one second to about an hour.
 	// The delay has jitter, so that messages refused by a full queue are not all retried together.

@@ -55,7 +55,7 @@ INSERT INTO ladder.outbox (` + timerColumnsSQL + `, retry_at)
 SELECT destination, run, due, gen_random_uuid(), content_type, headers, body, ` + leaseSQL + `
 FROM advanced WHERE due < next RETURNING destination, key, message_id::text`
 
-const claimedRunsSQL = `SELECT ` + messageColumnsSQL + ` FROM ladder.outbox WHERE ` + hasRowKeySQL
+const claimedRunsSQL = `SELECT ` + messageColumnsSQL + ` FROM ladder.outbox, ` + joinRowKeysSQL
 
 // dueSchedules holds schedules and their runs as parallel slices. If SkipLate has left a schedule
 // with no run to send, its due and next times are equal.
