@@ -97,8 +97,8 @@ func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err 
 		if isClosed(pc.closed) {
 			return true, pc.closeErr
 		}
-		moving := isClosed(pc.opened) && time.Since(time.Unix(0, pc.window.movedAt.Load())) < stallTimeout/2
-		if ctx.Err() != nil && m.behindOthers && moving {
+		confirming := time.Since(time.Unix(0, pc.window.confirmedAt.Load())) < stallTimeout // a relay must not take a dead queue for a backlog
+		if ctx.Err() != nil && m.behindOthers && isClosed(pc.opened) && (confirming || m.LingerUntil == nil) {
 			return true, cmp.Or(c.stallErr(pc, m), ErrBacklog)
 		}
 	}

@@ -27,8 +27,8 @@ const (
 // A window limits the unconfirmed messages of a channel. Each takes a slot, and messages are written
 // in the order in which they get their slots.
 type window struct {
-	key     channelKey
-	movedAt atomic.Int64 // when a slot was last taken or freed, in nanoseconds since 1970
+	key         channelKey
+	confirmedAt atomic.Int64 // of the last confirm, in nanoseconds since 1970
 
 	mu            sync.Mutex      // guards the fields below
 	inFlight      []*attempt      // attempts with a slot, the oldest first
@@ -63,6 +63,7 @@ func (w *window) release(a *attempt, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if took := now.Sub(a.grantedAt); a.outcome == confirmed {
+		w.confirmedAt.Store(now.UnixNano())
 		w.confirmTime = max(took, w.confirmTime-w.confirmTime/time.Duration(len(w.inFlight)))
 		// A prompt confirm earns 20 ms, and a slow one costs time. A channel at rest owes 333 ms.
 		credit := max(w.wideUntil.Sub(now), -time.Second/3) + (2*time.Second-took)/100
@@ -77,7 +78,6 @@ func (w *window) release(a *attempt, now time.Time) {
 // grant hands out the free slots. An attempt gets its position in the write order here, before its
 // goroutine wakes, because goroutines do not run in the order in which they are woken.
 func (w *window) grant(now time.Time) {
-	w.movedAt.Store(now.UnixNano())
 	for w.waiting.Len() > 0 && len(w.inFlight) < maxInFlight && !w.draining {
 		a := w.next(now)
 		if !w.admits(a, now) {

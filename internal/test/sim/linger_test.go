@@ -74,3 +74,18 @@ func TestStopEndsTheWaitForASlowQueue(t *testing.T) {
 		assert.Equal(s.t, 15*time.Second, took)
 	})
 }
+
+// The publisher reconnects after ten seconds, and the new channel takes messages without confirming
+// any. A relay would give a backlog back without an error, and without a backoff.
+func TestRelayTakesNoDeadQueueForABacklog(t *testing.T) {
+	t.Parallel()
+	farAway(t, func(s farSite) {
+		s.slowDownOrders(never)
+		s.sendWithin(4*time.Second, s.numbered(orders, 32, 0))
+		errs, _ := s.relay(s.numbered(orders, 100, 0), never)
+		for _, err := range errs {
+			require.Error(s.t, err)
+			require.NotErrorIs(s.t, err, inside.Of(s.ladder).ErrBacklog())
+		}
+	})
+}
