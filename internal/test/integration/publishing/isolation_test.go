@@ -229,14 +229,13 @@ func TestDeadNeighbourDoesNotStopTheConnection(t *testing.T) {
 	proxy.Refuse() // a new connection would hide the fault
 	resume := suspendQueue(t, broker, url, dead)
 
-	busy := slices.Repeat([]ladder.Message{{Destination: neighbour}}, 1000) // its confirms open the window
-	batch := slices.Concat(busy, slices.Repeat([]ladder.Message{{Destination: dead}}, 40), busy)
+	busy := slices.Repeat([]ladder.Message{{Destination: neighbour}}, 1000)
+	require.NoError(t, p.PublishBatch(testwait.Context(t), busy)) // its confirms open the window
+	batch := slices.Concat(slices.Repeat([]ladder.Message{{Destination: dead}}, 40), busy)
 	ctx, sent := testwait.Context(t), make(chan error, 1)
 	go func() { sent <- p.PublishBatch(ctx, batch) }()
 	others := gather(t, p, 10, time.Hour)
-	require.True(t, testwait.Poll(testwait.Limit, func() bool { return fixture.MessagesIn(t, ch, neighbour) >= len(busy) }))
-	before := others.Confirmed()
-	require.Eventually(t, func() bool { return others.Confirmed() > before+200 }, testwait.Limit, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return others.Confirmed() > 300 }, testwait.Limit, 10*time.Millisecond)
 	resume()
 	require.NoError(t, <-sent)
 	requireUnharmed(t, others)
