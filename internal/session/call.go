@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 	"unicode"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -15,6 +16,7 @@ import (
 // Call runs f, which waits for an answer from the broker. If ctx ends before f is done, Call drops
 // the session (closes its socket), because nothing else makes amqp091-go stop waiting.
 func (s *Session) Call(ctx context.Context, f func() error) error {
+	began := time.Now()
 	ctx, cancel := deadline.ForCall(ctx)
 	defer cancel()
 	if ctx.Done() != nil { // a call that cannot time out never drops the session
@@ -35,7 +37,7 @@ func (s *Session) Call(ctx context.Context, f func() error) error {
 	})
 	defer stop()
 	err := f()
-	if err != nil && recordTimeout() {
+	if err != nil && (recordTimeout() || s.causedFailover(ctx, began)) {
 		return fmt.Errorf("%w: %w", errNoAnswer, err)
 	}
 	return err

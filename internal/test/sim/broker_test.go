@@ -45,7 +45,7 @@ type broker struct {
 	load         load
 
 	down, nacking, failedQueueFull period
-	refusingBindings               period
+	refusingBindings, writesHang   period
 	storeBusy, diskBusy            period
 	cutBeforeStore, cutAfterStore  int // the number of coming publishes that lose their connection
 }
@@ -93,6 +93,7 @@ type queue struct {
 
 	confirmGap time.Duration // if set, the time from one confirm to the next
 	confirming period
+	silent     bool // it answers no subscription
 }
 
 type message struct {

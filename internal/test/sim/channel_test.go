@@ -22,8 +22,9 @@ type channel struct {
 	connection *connection
 	id         uint16
 	closed     bool
-	hanging    bool   // a write waits for a majority, so the channel reads no more
-	current    method // the one that is being answered
+	hanging    bool    // a write waits for a majority, so the channel reads no more
+	unread     []frame // a write that waits for broker.writesHang, and the frames behind it
+	current    method  // the one that is being answered
 
 	queue       *queue // nil unless it consumes
 	consumerTag string
@@ -45,10 +46,15 @@ func (ch *channel) receive(f frame) {
 	d := decoder(f.payload)
 	switch {
 	case ch.hanging:
+	case len(ch.unread) > 0:
+		ch.unread = append(ch.unread, f)
 	case f.kind == frameMethod:
 		ch.current = method(d.long())
 		if ch.connection.isCutOff() && khepriCommands[ch.current] > 0 {
 			ch.hang()
+		} else if !ch.closed && ch.broker.writesHang.active() && khepriCommands[ch.current] > 0 {
+			ch.unread = []frame{f}
+			ch.broker.after(ch.broker.writesHang.remaining(), ch.readOn)
 		} else if !ch.closed || ch.current == channelOpen || ch.current == channelClose {
 			ch.answer(&d)
 		}
@@ -67,6 +73,14 @@ func (ch *channel) receive(f frame) {
 		if !ch.connection.isCutOff() {
 			ch.broker.accept(ch.incoming)
 		}
+	}
+}
+
+func (ch *channel) readOn() {
+	frames := ch.unread
+	ch.unread = nil
+	for _, f := range frames {
+		ch.receive(f)
 	}
 }
 
@@ -257,6 +271,10 @@ func (ch *channel) consume(d *decoder) {
 		return
 	}
 	q := ch.broker.queues[name]
+	if q.silent {
+		ch.hanging = true
+		return
+	}
 	if arguments["x-stream-offset"] != nil {
 		ch.refusef(amqp.PreconditionFailed,
 			"PRECONDITION_FAILED - invalid arg 'x-stream-offset' for queue '%s' in vhost '/' of queue type rabbit_%s_queue", name, q.kind)

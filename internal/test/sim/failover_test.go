@@ -301,6 +301,25 @@ func TestManyConsumersLeaveACutNode(t *testing.T) {
 	})
 }
 
+func TestSilentQueueInterruptsItsNeighbourOnce(t *testing.T) {
+	t.Parallel()
+	for _, urls := range []int{1, 3} {
+		inCluster(t, func(s service, passive bool) {
+			t, log := s.t, new(logText)
+			s.connection.URLs, s.connection.Logger = s.connection.URLs[:urls], slog.New(slog.NewTextHandler(log, nil))
+			s.reachOnly("")
+			<-s.consume(workQueue, passive, 0).Ready()
+			s.broker.update(func() { s.broker.declareQueue("silent", nil); s.broker.queues["silent"].silent = true })
+			waiting := s.consume("silent", passive, 0)
+			time.Sleep(10 * time.Minute)
+			assert.Equal(t, 1, log.count(`retrying" queue=work`), "with %d URLs", urls)
+			assert.Zero(t, log.count(`opens its own" queue=work`))
+			s.broker.update(func() { s.broker.queues["silent"].silent = false })
+			<-waiting.Ready()
+		})
+	}
+}
+
 func TestElectionEndsNoConnection(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(s service, passive bool) {
