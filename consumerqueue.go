@@ -125,7 +125,7 @@ func (c *Consumer) checkType(ctx context.Context, on *session.Session) (classic 
 
 // keepBound binds the queue again from time to time, until ctx ends.
 func (c *Consumer) keepBound(ctx context.Context, on *session.Session) {
-	c.binder.KeepBound(ctx, on, c.config.Destinations, c.setupTimeout)
+	c.binder.KeepBound(ctx, on, c.config.Destinations)
 }
 
 // respectsIsolation reports whether the consumer would avoid binding its queue directly if the

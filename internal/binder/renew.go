@@ -74,19 +74,16 @@ func (g *Group) join(b *Binder) (leave func()) {
 
 // KeepBound binds the queue repeatedly until ctx ends, in case a binding or the whole ladder was
 // deleted. It never declares the ladder, which an operator may have removed on purpose.
-func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destinations []string, timeout time.Duration) {
+func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destinations []string) {
 	leave := b.group.join(b)
 	defer leave()
-	go b.requestRenewals(ctx, on, destinations, timeout)
+	go b.requestRenewals(ctx, on, destinations)
 	for await.Signal(ctx, b.renewal) {
 		done, err := on.AcquireStartSlot(ctx) // Group.Renew can wake hundreds of consumers
 		if err != nil {
 			return
 		}
-		// Detach from ctx, because cancelling a call closes the shared connection.
-		setup, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
-		err = b.bind(setup, on, destinations, b.renewEntry)
-		cancel()
+		err = b.bind(session.InBackground(ctx), on, destinations, b.renewEntry)
 		done()
 		if ctx.Err() == nil && (err == nil || session.Refused(err) || errors.Is(err, ErrSwitching)) {
 			b.SetBindErr(err)
@@ -96,7 +93,7 @@ func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destination
 
 // requestRenewals requests a renewal whenever one is due, the last one has failed, or the check of
 // the route fails.
-func (b *Binder) requestRenewals(ctx context.Context, on *session.Session, destinations []string, timeout time.Duration) {
+func (b *Binder) requestRenewals(ctx context.Context, on *session.Session, destinations []string) {
 	slot := b.group.renewals.Join(b.renewalCalls(destinations))
 	defer slot.Leave()
 	if !b.bindFailed.Load() {
@@ -114,7 +111,7 @@ func (b *Binder) requestRenewals(ctx context.Context, on *session.Session, desti
 		if due {
 			elapsed = 0
 		}
-		if due || b.bindFailed.Load() || !b.checkRoute(ctx, on, timeout) {
+		if due || b.bindFailed.Load() || !b.checkRoute(ctx, on) {
 			b.renewal.Request()
 		}
 	}
@@ -123,7 +120,7 @@ func (b *Binder) requestRenewals(ctx context.Context, on *session.Session, desti
 // checkRoute reports whether the queues and exchanges between the ladder and the consumer's queue
 // exist. The last request is for an exchange, because only that request gets an answer, and
 // answering for a queue makes the broker count its messages.
-func (b *Binder) checkRoute(ctx context.Context, on *session.Session, timeout time.Duration) bool {
+func (b *Binder) checkRoute(ctx context.Context, on *session.Session) bool {
 	queue, exchange := declare.QueueExistsRequest, declare.ExchangeExistsRequest
 	var requests []session.Request
 	if b.entryExists.Load() {
@@ -133,9 +130,7 @@ func (b *Binder) checkRoute(ctx context.Context, on *session.Session, timeout ti
 		shared := entry.SharedQueue(b.names.Ladder)
 		requests = append(requests, queue(shared), exchange(shared), exchange(entry.SharedInput(b.names.Ladder)), exchange(b.names.Presence()))
 	}
-	call, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout) // detached as in KeepBound
-	defer cancel()
-	err := session.Explain(on.Pipeline(call, append(requests, exchange(b.ladder.DeliveryExchange()))...))
+	err := session.Explain(on.Pipeline(session.InBackground(ctx), append(requests, exchange(b.ladder.DeliveryExchange()))...))
 	if ctx.Err() == nil && errors.Is(err, session.ErrMissing) {
 		b.logger.Warn("ladder: part of the queue's route was deleted, binding again; messages may have been parked, or deleted with an entry queue",
 			"queue", b.queue, "missing", err, suggest.Key, b.hints.Command("status"))

@@ -19,7 +19,12 @@ func (s *Session) Call(ctx context.Context, f func() error) error {
 	began := time.Now()
 	ctx, cancel := deadline.ForCall(ctx)
 	defer cancel()
-	if ctx.Done() != nil { // a call that cannot time out never drops the session
+	background := ctx.Value(backgroundKey{}) != nil
+	if background {
+		answered := s.LeaveIfIdleAfter(s.config.SetupTimeout)
+		defer answered()
+	}
+	if background || ctx.Done() != nil { // other calls never drop the session
 		answered := s.watchForFailover()
 		defer answered()
 	}
@@ -41,6 +46,14 @@ func (s *Session) Call(ctx context.Context, f func() error) error {
 		return fmt.Errorf("%w: %w", errNoAnswer, err)
 	}
 	return err
+}
+
+type backgroundKey struct{}
+
+// InBackground returns a context that never ends, for calls that must not interrupt other work. If
+// such a call gets no answer, it ends the session only once the session is [Session.Idle].
+func InBackground(ctx context.Context) context.Context {
+	return context.WithValue(context.WithoutCancel(ctx), backgroundKey{}, true)
 }
 
 // ExplainTimeout adds the timeout's cause to err if any call on this session has timed out. A
