@@ -121,12 +121,12 @@ func TestMessageWaitsOnlyForTheBindingsOnItsRoute(t *testing.T) {
 		t := s.t
 		s.broker.update(func() { s.broker.bindDelay = roundTrip })
 		p, _ := s.readyPublisher()
-		assert.Zero(t, s.countLevelBindings())
+		assert.Equal(t, 1, s.countLevelBindings(), "to test the topic permissions")
 		began := time.Now()
 		for range 2 {
 			require.NoError(t, p.PublishDelayed(t.Context(), "mail", 42*time.Second, anyMessage))
 			assert.Equal(t, roundTrip, time.Since(began))
-			assert.Equal(t, 4, s.countLevelBindings(), "to the levels of 32, 8 and 2 s, and to the delivery exchange")
+			assert.Equal(t, 1+4, s.countLevelBindings(), "to the levels of 32, 8 and 2 s, and to the delivery exchange")
 		}
 		s.broker.update(func() { assert.Zero(t, s.broker.load.errors) })
 	})

@@ -239,6 +239,18 @@ func TestDeclareWithoutPermissionToBind(t *testing.T) {
 	require.ErrorIs(t, connect(t, fixture.MustLadder(t, ladder.Config{}), ladder.PublisherConfig{Connection: fixture.ConnectionTo(restricted)}), ladder.ErrAccessRefused)
 }
 
+func TestFirstPingNeedsTheTopicPermissionToBind(t *testing.T) {
+	t.Parallel()
+	l, url, _ := fixture.Declared(t)
+	b := newBadge(t, url)
+	for _, x := range l.Topology().Exchanges {
+		require.NoError(t, brokertest.For(t).Broker.PermitTopics(testwait.Context(t), b.user(1), fixture.VHostOf(t, url), x.Name, `\.work$`, `\.work$`))
+	}
+	p := fixture.Connecting(t, l, ladder.PublisherConfig{Connection: b.connection(&fixture.Outcomes{})})
+	require.ErrorIs(t, p.Ping(testwait.Context(t)), ladder.ErrAccessRefused)
+	assert.ErrorIs(t, p.Healthy(), ladder.ErrAccessRefused)
+}
+
 func TestPublisherConnectionLimit(t *testing.T) {
 	t.Parallel()
 	l, url := fixture.Small(t), brokertest.VHost(t)
