@@ -98,7 +98,9 @@ func (s *Session) withChannel(ctx context.Context, f func(*pooledChannel) error)
 		defer func() { <-s.slots.calls }()
 	case <-s.done: // the session has ended, so getChannel below will fail
 	case <-ctx.Done():
-		return ctx.Err()
+		if !s.Closed() { // otherwise, Call says whether this deadline has ended the session
+			return ctx.Err()
+		}
 	}
 	return s.Call(ctx, func() error {
 		ch, err := s.getChannel()
