@@ -44,7 +44,7 @@ LONG += Control ControlOfACluster PagesKeepNoBodies StopForAnHour Outage LateMes
 LONG += WhenWillTheBacklogBeGone PageShowsABlockedLevel AlarmEndsAScan ScanWaitsForABurstBetweenLevels
 LONG += ChangeConvertsAQueue ChangeRenamesAQueue ChangeRetiresAQueue ChangeMovesToAnotherBroker DelaysOfAYear
 LONG += RerunHidesNoFault PauseWaitsForBusyConsumers NodeLosesItsPeers OAuthRecipe SmallBroker
-LONG += LeasesLastWhileTheBrokerConfirms SlowClaim SlowRelayStops
+LONG += LeasesLastWhileTheBrokerConfirms SlowClaim SlowRelayStops NodeFreezesWithMnesia
 LONG_PATTERN := TestFault($(subst $() ,|,$(LONG)))\b
 
 # The packages with tests that make test runs on a broker.

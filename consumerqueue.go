@@ -60,6 +60,7 @@ func (c *Consumer) examine(ctx context.Context, on *session.Session) (info decla
 		if errors.Is(err, declare.ErrQueueGone) && !c.examiner.IsForeign() && c.expectsQueue.Swap(false) {
 			on.Log(ctx, slog.LevelError, "ladder: queue is gone with its messages, and is declared again without its bindings to your own exchanges, "+
 				"which you must restore; "+lossCauses, "queue", c.config.Queue)
+			on.KnownBindings(c.ladder.prefix).Clear()
 			return c.examine(ctx, on)
 		}
 	}

@@ -85,6 +85,9 @@ func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destination
 		}
 		err = b.bind(session.InBackground(ctx), on, destinations, b.renewEntry)
 		done()
+		if ctx.Err() == nil && errors.Is(err, session.ErrMissing) {
+			on.KnownBindings(b.names.Ladder).Clear()
+		}
 		if ctx.Err() == nil && (err == nil || session.Refused(err) || errors.Is(err, ErrSwitching)) {
 			b.SetBindErr(err)
 		}
@@ -132,6 +135,7 @@ func (b *Binder) checkRoute(ctx context.Context, on *session.Session) bool {
 	}
 	err := session.Explain(on.Pipeline(session.InBackground(ctx), append(requests, exchange(b.ladder.DeliveryExchange()))...))
 	if ctx.Err() == nil && errors.Is(err, session.ErrMissing) {
+		on.KnownBindings(b.names.Ladder).Clear()
 		b.logger.Warn("ladder: part of the queue's route was deleted, binding again; messages may have been parked, or deleted with an entry queue",
 			"queue", b.queue, "missing", err, suggest.Key, b.hints.Command("status"))
 	}

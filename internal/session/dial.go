@@ -45,9 +45,9 @@ type Config struct {
 	// SetupTimeout limits how long opening a channel or running a [Setup] may take.
 	SetupTimeout time.Duration
 	// AfterSetUp is called whenever a Setup has succeeded and left nothing out. It must not block.
-	AfterSetUp func(Setup)
-	// Declared is the result of [Session.Declared]. Several sessions can share the set.
-	Declared *sync.Map
+	AfterSetUp func(*Session, Setup)
+	// Declared and KnownBindings serve the Session's methods of these names. Sessions can share them.
+	Declared, KnownBindings *sync.Map
 	// Quota, if not nil, limits the channels of publishers. Several sessions can share a Quota.
 	Quota *Quota
 	// Unresponsive has the URLs whose nodes have recently failed to answer, and which are therefore

@@ -12,9 +12,9 @@ import (
 // sessions prefer other nodes.
 
 const (
-	// minFailoverTimeout is how long an idle session waits for an answer if it can try another node.
+	// failoverTimeout is how long an idle session waits for an answer if it could try another node.
 	// During an election, writes on healthy nodes took up to 11 seconds, and some got no answer.
-	minFailoverTimeout = 12 * time.Second
+	failoverTimeout = 12 * time.Second
 	// A session is not idle if it has received a part of a message within idleTime.
 	idleTime = 10 * time.Second
 	// unresponsiveTTL is how long a URL stays in Config.Unresponsive.
@@ -44,8 +44,8 @@ func (s *Session) Idle() bool {
 	return time.Since(time.Unix(0, s.frames.lastContentAt.Load())) > idleTime
 }
 
-// watchForFailover applies failoverTimeout to a call. A session is exempt if no responsive node was
-// left at its dial, so programs get started if all are busy.
+// watchForFailover applies failoverTimeout to a call, or more if SetupTimeout was raised. A session
+// is exempt if no responsive node was left at its dial, so programs get started if all are busy.
 func (s *Session) watchForFailover() (answered func()) {
 	if !s.mayFailOver {
 		return func() {}
@@ -54,17 +54,13 @@ func (s *Session) watchForFailover() (answered func()) {
 	if !s.hasCalled.Swap(true) && s.config.Unresponsive.Has(s.url) && s.Idle() {
 		s.Drop(errors.New("the node has not answered another connection"))
 	}
-	return s.LeaveIfIdleAfter(s.failoverTimeout())
+	return s.LeaveIfIdleAfter(max(failoverTimeout, s.config.SetupTimeout/5*2))
 }
 
-func (s *Session) failoverTimeout() time.Duration {
-	return max(minFailoverTimeout, s.config.SetupTimeout/5*2)
-}
-
-// causedFailover reports whether a failed call was overdue when the session ended. Like a timeout,
-// this also applies to later calls with the same ctx, because callers ignore some errors.
+// causedFailover reports whether a failed call was overdue when the session left its node. Like a
+// timeout, this also applies to later calls with the same ctx, because callers ignore some errors.
 func (s *Session) causedFailover(ctx context.Context, began time.Time) bool {
-	if s.mayFailOver && s.Closed() && ctx.Done() != nil && time.Since(began) >= s.failoverTimeout() {
+	if s.Closed() && s.config.Unresponsive.Has(s.url) && s.mayFailOver && ctx.Done() != nil && time.Since(began) >= failoverTimeout {
 		s.overdue.Store(ctx.Done(), nil)
 	}
 	_, overdue := s.overdue.Load(ctx.Done())

@@ -26,10 +26,11 @@ type LazySetup interface {
 type Bindings struct {
 	Requests []Request              // one for each binding, beginning with those that most messages need
 	Route    func(key string) []int // the indexes of the requests that a routing key needs
+	Known    *sync.Map              // from Session.KnownBindings; the indexes are its keys
 
 	mu            sync.Mutex
 	bound, wanted []bool                     // by index; a binding is wanted once a message has needed it
-	rounds        map[*Session]chan struct{} // closed when the session's running bindWanted returns
+	rounds        map[*Session]chan struct{} // closed when the session's bindWanted returns, or writes hang
 }
 
 const (
@@ -41,9 +42,9 @@ const (
 	renewalSteps, restFactor = 40, 4
 )
 
-// BindRoute returns nil if the bindings for a routing key exist. Otherwise it begins to bind them,
-// and returns a channel. When that channel is closed, call SetUp, which reports a failure, and then
-// BindRoute again. SetUp must have succeeded before the first call.
+// BindRoute returns nil if the bindings for a routing key exist, or are known while writes hang.
+// Otherwise it begins to bind them, and returns a channel. When that channel is closed, call SetUp,
+// which reports a failure, and then BindRoute again. SetUp must have succeeded before the first call.
 func (s *Session) BindRoute(setup Setup, key string) <-chan struct{} {
 	if s.lazySetups.Load() == 0 {
 		return nil
@@ -66,17 +67,28 @@ func (s *Session) BindRoute(setup Setup, key string) <-chan struct{} {
 	for _, i := range unbound {
 		b.wanted[i] = true
 	}
+	known := !slices.ContainsFunc(unbound, func(i int) bool { _, ok := b.Known.Load(i); return !ok })
 	if b.rounds[s] == nil { // another session's round may be waiting for this login to end
 		b.rounds[s] = make(chan struct{})
-		go s.bindWanted(setup, run)
+		go s.bindWanted(setup, run, unbound[0], known)
+	}
+	if known && s.writesHang() != nil {
+		return nil
 	}
 	return b.rounds[s]
 }
 
 // bindWanted binds in one round trip what all waiting messages need. If that fails, it runs the
 // whole setup, which declares a missing object or explains the refusal.
-func (s *Session) bindWanted(setup Setup, run *setupRun) {
+func (s *Session) bindWanted(setup Setup, run *setupRun, first int, known bool) {
 	b := run.leftOut
+	if resumed := s.ProbeWrites(context.Background(), b.Requests[first], known); resumed != nil {
+		b.mu.Lock()
+		close(b.rounds[s])
+		b.rounds[s] = make(chan struct{}) // for the messages whose bindings are not known
+		b.mu.Unlock()
+		<-resumed
+	}
 	indexes := b.unbound(func(i int) bool { return b.wanted[i] })
 	if len(indexes) >= manyBindings {
 		last := slices.Max(indexes)
@@ -108,6 +120,7 @@ func (s *Session) bindRest(setup Setup, b *Bindings) {
 		}
 		if err := b.bind(indexes[:min(perStep, len(indexes))], s.PipelineBestEffort); err != nil {
 			if ChannelRefused(err) {
+				b.Known.Clear()
 				s.logger.Warn("ladder: renewing the ladder's bindings failed", WithHelp(setup, s.LogAttributes("error", err)...)...)
 			}
 			return
@@ -140,6 +153,7 @@ func (b *Bindings) bind(indexes []int, pipeline func(context.Context, ...Request
 	defer b.mu.Unlock()
 	for _, i := range indexes {
 		b.bound[i] = true
+		b.Known.Store(i, nil)
 	}
 	return nil
 }

@@ -63,6 +63,7 @@ type Session struct {
 
 	// timeoutCause is set when a call has timed out; see ExplainTimeout.
 	timeoutCause atomic.Pointer[error]
+	lateProbe    atomic.Pointer[chan struct{}] // see ProbeWrites
 }
 
 func (s *Session) start(ctx context.Context, generation uint64, logger *slog.Logger, events Events) *Session {

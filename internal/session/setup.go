@@ -141,7 +141,7 @@ func (s *Session) runSetup(setup Setup, r *setupRun, missingAt time.Time, missin
 		s.logger.Warn("ladder: missing objects were declared again; if a queue was deleted, so were its messages", WithHelp(setup, s.LogAttributes("missing", missingErr)...)...)
 	}
 	if r.err == nil && s.config.AfterSetUp != nil {
-		s.config.AfterSetUp(setup)
+		s.config.AfterSetUp(s, setup)
 	}
 }
 

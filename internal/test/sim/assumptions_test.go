@@ -30,6 +30,7 @@ var assumptions = []struct{ behaviour, test string }{
 	{"deleting an exchange if unused fails only if it has a binding", "TestBrokerRefusesMissingObjectsAndExchangesInUse"},
 	{"the refusal of x-stream-offset names the queue's type", "TestBrokerNamesTheQueueTypeWhenItRefusesAnOffset"},
 	{"a node without its peers answers reads, but no writes", "TestFaultNodeLosesItsPeers"},
+	{"writes can hang on all nodes, while reads and queues work", "TestFaultNodeFreezesWithMnesia"},
 
 	{"topic exchanges route by pattern, also to other exchanges", "TestConformance"},
 	{"a queue dead-letters a message with its key after x-message-ttl", "TestConformance"},

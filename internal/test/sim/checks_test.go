@@ -117,7 +117,7 @@ func (c *checker) publishing(m plannedMessage) {
 func (c *checker) published(name string, err error) {
 	m := c.messages[name]
 	m.safeToRetry = err != nil && ladder.SafeToRetry(err)
-	recoversInTime := !c.scenario.has(nacks, brokerRestart) && c.scenario.confirmDelay == promptly
+	recoversInTime := !c.scenario.has(nacks, brokerRestart, writesHang) && c.scenario.confirmDelay == promptly
 	switch {
 	case err == nil && !m.confirmed:
 		c.lostOrEarlyf("the publish of %s returned nil, but the broker has not confirmed it", name)
@@ -193,6 +193,11 @@ func (c *checker) checkConsumerTimeout(d *delivery) {
 func (c *checker) cancelled(ch *channel, q *queue) {
 	if q.name != workQueue || ch.connection.closed || ch.connection.client.stopping {
 		return
+	}
+	if c.scenario.has(writesHang) && slices.ContainsFunc(q.consumers, func(other *channel) bool {
+		return other.connection != ch.connection && other.connection.client == ch.connection.client
+	}) {
+		return // the consumer has returned from its own connection to the shared one
 	}
 	c.checkStaysSubscribed(ch)
 	if c.scenario.temporary {

@@ -117,6 +117,8 @@ func (s *simulation) apply(e event) {
 		b.cutAfterStore = cutsPerEvent
 	case brokerRestart:
 		b.restart(e.length)
+	case writesHang:
+		b.writesHang.extend(e.length)
 	case nacks:
 		b.nacking.extend(e.length)
 	case failedQueueFull:

@@ -93,6 +93,7 @@ const (
 	cutAfterStore     eventKind = "connections are cut before messages are confirmed"
 	brokerRestart     eventKind = "the broker restarts"
 	nacks             eventKind = "the broker nacks all messages"
+	writesHang        eventKind = "writes to the metadata hang"
 	failedQueueFull   eventKind = "the failed queue is full"
 	failedQueueDelete eventKind = "the failed queue is deleted"
 )
@@ -175,6 +176,9 @@ func newScenario(seed int) *scenario {
 	}
 	if !s.has(brokerEvents...) && oneIn(r, 4) { // slow, but without a fault, so nothing may come twice
 		s.confirmDelay, s.storeTime = pick(r, 250*time.Millisecond, 3*time.Second), pick(r, 0, 200*time.Millisecond)
+	}
+	if s.has(brokerEvents...) && oneIn(r, 4) {
+		s.events = slices.Insert(s.events, r.IntN(len(s.events)), event{kind: writesHang, gap: upTo(r, maxEventGap), length: hangLength})
 	}
 	return s
 }
