@@ -57,14 +57,14 @@ func (s *Session) watchForFailover() (answered func()) {
 	return s.LeaveIfIdleAfter(max(failoverTimeout, s.config.SetupTimeout/5*2))
 }
 
-// causedFailover reports whether a failed call was overdue when the session left its node. Like a
-// timeout, this also applies to later calls with the same ctx, because callers ignore some errors.
+// causedFailover reports whether ctx is that of the first overdue call to fail when the session left
+// its node. Blaming all of them would make each consumer on a bad node open its own connection.
 func (s *Session) causedFailover(ctx context.Context, began time.Time) bool {
-	if s.Closed() && s.config.Unresponsive.Has(s.url) && s.mayFailOver && ctx.Done() != nil && time.Since(began) >= failoverTimeout {
-		s.overdue.Store(ctx.Done(), nil)
+	left := s.mayFailOver && s.Closed() && s.config.Unresponsive.Has(s.url)
+	if left && ctx.Done() != nil && time.Since(began) >= failoverTimeout {
+		s.overdue.CompareAndSwap(nil, ctx.Done())
 	}
-	_, overdue := s.overdue.Load(ctx.Done())
-	return overdue
+	return s.overdue.Load() == ctx.Done() // also for later calls, because callers ignore some errors
 }
 
 // LeaveIfIdleAfter watches a call to the broker. Unless answered() is called within the timeout, it

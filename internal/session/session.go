@@ -42,7 +42,7 @@ type Session struct {
 	lazySetups  atomic.Int32 // the setups whose left-out bindings are not all renewed yet
 	mayFailOver bool         // see watchForFailover
 	hasCalled   atomic.Bool  // watchForFailover has watched a call
-	overdue     sync.Map     // see causedFailover
+	overdue     atomic.Value // see causedFailover
 	needs       sync.Map     // the keys point to the functions given to KeepWhile
 
 	setupMu sync.Mutex

@@ -301,6 +301,24 @@ func TestManyConsumersLeaveACutNode(t *testing.T) {
 	})
 }
 
+func TestConsumersThatDialACutNodeKeepSharingAConnection(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(s service, _ bool) {
+		t, log := s.t, new(logText)
+		s.connection.Logger = slog.New(slog.NewTextHandler(log, nil))
+		for i := range 30 {
+			<-s.consume(fmt.Sprint("queue", i), false, 0).Ready()
+		}
+		s.cut(badNode)
+		s.broker.update(func() { s.broker.restart(time.Second) })
+		time.Sleep(10 * time.Second)
+		s.reachOnly("")
+		time.Sleep(2 * time.Minute)
+		assert.LessOrEqual(t, log.count("opens its own"), 1)
+		assert.Same(t, s.consuming("queue0"), s.consuming("queue29"))
+	})
+}
+
 func TestSilentQueueInterruptsItsNeighbourOnce(t *testing.T) {
 	t.Parallel()
 	for _, urls := range []int{1, 3} {
