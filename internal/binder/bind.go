@@ -25,7 +25,11 @@ func (b *Binder) Bind(ctx context.Context, on *session.Session, destinations []s
 }
 
 func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []string, bindEntry func(context.Context, *session.Session) error) (err error) {
-	defer func() { b.bindFailed.Store(err != nil) }()
+	defer func() {
+		if b.bindFailed.Store(err != nil); err == nil {
+			on.KnownBindings(b.names.Ladder).Store(b.queue, nil)
+		}
+	}()
 	b.usesShared.Store(false)
 	direct, movable := b.splitDestinations(destinations)
 	// Bind the direct destinations first. They include RetryDestination, which earlier versions of

@@ -46,7 +46,7 @@ type Config struct {
 	SetupTimeout time.Duration
 	// AfterSetUp is called whenever a Setup has succeeded and left nothing out. It must not block.
 	AfterSetUp func(*Session, Setup)
-	// Declared and KnownBindings serve the Session's methods of these names. Sessions can share them.
+	// Declared and KnownBindings store the results of Session's methods. Sessions can share them.
 	Declared, KnownBindings *sync.Map
 	// Quota, if not nil, limits the channels of publishers. Several sessions can share a Quota.
 	Quota *Quota

@@ -7,11 +7,15 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/rabbitladder/ladder/internal/version"
 )
 
 // AMQP cannot ask whether a binding exists, so each session binds again. In a cluster, that is a
 // replicated write even if it changes nothing, and hundreds of bindings take seconds. This file
 // lets a message wait only for the bindings on its route, and renews the others in the background.
+// With Mnesia, the default before RabbitMQ 4.2, one silent node makes writes hang on all nodes for
+// a minute, while queues work. Messages then rely on the bindings of earlier sessions.
 
 // A LazySetup is a Setup whose bindings can wait if its queues and exchanges exist. A Setup with a
 // prerequisite is never lazy itself, and its messages wait for the prerequisite's bindings.
@@ -40,9 +44,11 @@ const (
 	// The background work has renewalSteps steps, about a second apart. After a slow step, it rests
 	// for restFactor times as long as the step took, so that a fleet does not saturate the broker.
 	renewalSteps, restFactor = 40, 4
+	// Writes hang if a single binding takes probeTimeout. After maxHang, an idle session gives up.
+	probeTimeout, maxHang = 5 * time.Second, 2 * time.Minute
 )
 
-// BindRoute returns nil if the bindings for a routing key exist, or are known while writes hang.
+// BindRoute returns nil if the bindings for a routing key exist, or are known and writes hang.
 // Otherwise it begins to bind them, and returns a channel. When that channel is closed, call SetUp,
 // which reports a failure, and then BindRoute again. SetUp must have succeeded before the first call.
 func (s *Session) BindRoute(setup Setup, key string) <-chan struct{} {
@@ -72,7 +78,7 @@ func (s *Session) BindRoute(setup Setup, key string) <-chan struct{} {
 		b.rounds[s] = make(chan struct{})
 		go s.bindWanted(setup, run, unbound[0], known)
 	}
-	if known && s.writesHang() != nil {
+	if known && s.hangingProbe() != nil {
 		return nil
 	}
 	return b.rounds[s]
@@ -154,6 +160,49 @@ func (b *Bindings) bind(indexes []int, pipeline func(context.Context, ...Request
 	for _, i := range indexes {
 		b.bound[i] = true
 		b.Known.Store(i, nil)
+	}
+	return nil
+}
+
+// KnownBindings returns the named set of bindings that the program has made, which outlasts the
+// session. A caller that finds an object missing must remove the bindings that are in doubt.
+func (s *Session) KnownBindings(name string) *sync.Map {
+	stored, _ := s.config.KnownBindings.LoadOrStore(name, new(sync.Map))
+	known, _ := stored.(*sync.Map)
+	return known
+}
+
+// ProbeWrites repeats a binding, if it is known. If writes hang, the result is a channel that is
+// closed when they resume. Otherwise it is nil, and the caller must bind as usual.
+func (s *Session) ProbeWrites(ctx context.Context, binding Request, known bool) (resumed <-chan struct{}) {
+	if !known || !version.Before(s.Version(), 4, 2, 0) {
+		return nil
+	}
+	if resumed = s.hangingProbe(); resumed != nil {
+		return resumed
+	}
+	answered := make(chan struct{})
+	go func() {
+		defer close(answered)
+		stopTimeout := s.LeaveIfIdleAfter(maxHang)
+		defer stopTimeout()
+		_ = s.PipelineBestEffort(ctx, binding) // the caller binds again, and then gets the error
+	}()
+	select {
+	case <-answered:
+	case <-time.After(min(probeTimeout, s.config.SetupTimeout/2)):
+		if alarm, _ := s.Blocked(); alarm == nil && s.hangingProbe() == nil {
+			s.lateProbe.Store(&answered)
+			s.logger.Warn("ladder: the broker does not answer a binding, so messages rely on earlier bindings; a node may be down", s.LogAttributes()...)
+		}
+	}
+	return s.hangingProbe()
+}
+
+// hangingProbe is like ProbeWrites, but only looks at the earlier probes.
+func (s *Session) hangingProbe() (resumed <-chan struct{}) {
+	if answered := s.lateProbe.Load(); answered != nil && !isClosed(*answered) {
+		return *answered
 	}
 	return nil
 }

@@ -227,25 +227,77 @@ func TestPublisherWorksBesideOneThatWaitsForWrites(t *testing.T) {
 	})
 }
 
+// consumeAtSecondAttempt starts a consumer of the work queue, and counts its second attempts.
+func (s service) consumeAtSecondAttempt() *atomic.Int64 {
+	t := s.t
+	c, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: s.connection, Queue: workQueue, Retry: ladder.FixedSteps{time.Second}})
+	require.NoError(t, err)
+	var retried atomic.Int64
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	running.Go(func() {
+		assert.NoError(t, c.Run(t.Context(), func(_ context.Context, d *ladder.Delivery) error {
+			if d.Attempt == 1 {
+				return errHandler
+			}
+			retried.Add(1)
+			return nil
+		}))
+	})
+	return &retried
+}
+
+func TestRetryWaitsForABindingThatWasFoundMissing(t *testing.T) {
+	t.Parallel()
+	withWorkingCluster(t, oldVersion, func(s service, log *logText) {
+		t, retried, p := s.t, s.consumeAtSecondAttempt(), s.boundPublisher()
+		s.broker.update(func() { delete(s.broker.exchanges, s.ladder.DeliveryExchange()) })
+		require.Eventually(t, func() bool { return log.count("binding the queue failed") > 0 }, time.Minute, time.Second)
+		s.readyPublisher() // another program declares the exchange again
+		s.broker.update(func() {
+			s.broker.exchanges[s.ladder.DeliveryExchange()].bindings = []binding{{workQueue, "*.*.*.*.*.*.*.mail", true}}
+		})
+		s.reconnectPublishers()
+		s.timePublish(p, time.Second)
+		s.hangWrites(10 * time.Second)
+		time.Sleep(time.Minute)
+		assert.EqualValues(t, 1, retried.Load())
+	})
+}
+
+func TestShortSetupTimeoutOutlastsTheProbe(t *testing.T) {
+	t.Parallel()
+	withWorkingCluster(t, oldVersion, func(s service, _ *logText) {
+		s.connection.SetupTimeout = 4 * time.Second
+		p := s.boundPublisher()
+		s.hangWrites(hangLength)
+		s.reconnectPublishers()
+		assert.Less(s.t, s.timePublish(p, time.Second), s.connection.SetupTimeout)
+	})
+}
+
+func TestLostAnswerDoesNotBlockNewRoutesForever(t *testing.T) {
+	t.Parallel()
+	withWorkingCluster(t, oldVersion, func(s service, _ *logText) {
+		p := s.publisherOn(s.connection, false)
+		s.timePublish(p, 20*time.Second)
+		s.broker.update(func() { s.broker.bindDelay = time.Hour })
+		s.reconnectPublishers()
+		require.NoError(s.t, p.Ping(s.t.Context()))
+		s.timePublish(p, 20*time.Second)
+		time.Sleep(5 * time.Second)
+		s.broker.update(func() { s.broker.bindDelay = 0 })
+		time.Sleep(2 * time.Minute)
+		assert.Zero(s.t, s.timePublish(p, 100*time.Second))
+	})
+}
+
 func TestConsumerStoresRetriesWhileWritesHang(t *testing.T) {
 	t.Parallel()
 	for _, reconnects := range []int{0, 1} {
 		withWorkingCluster(t, oldVersion, func(s service, log *logText) {
 			t := s.t
-			c, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: s.connection, Queue: workQueue, Retry: ladder.FixedSteps{time.Second}})
-			require.NoError(t, err)
-			var retried atomic.Int64
-			var running sync.WaitGroup
-			t.Cleanup(running.Wait)
-			running.Go(func() {
-				assert.NoError(t, c.Run(t.Context(), func(_ context.Context, d *ladder.Delivery) error {
-					if d.Attempt == 1 {
-						return errHandler
-					}
-					retried.Add(1)
-					return nil
-				}))
-			})
+			retried := s.consumeAtSecondAttempt()
 			p := s.boundPublisher()
 			s.hangWrites(hangLength)
 			for range reconnects {
