@@ -26,7 +26,8 @@ func (b *Binder) Bind(ctx context.Context, on *session.Session, destinations []s
 
 func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []string, bindEntry func(context.Context, *session.Session) error) (err error) {
 	defer func() {
-		if b.bindFailed.Store(err != nil); err == nil {
+		b.bindFailed.Store(err != nil)
+		if err == nil {
 			on.KnownBindings(b.names.Ladder).Store(b.queue, nil)
 		}
 	}()

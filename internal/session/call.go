@@ -19,12 +19,11 @@ func (s *Session) Call(ctx context.Context, f func() error) error {
 	began := time.Now()
 	ctx, cancel := deadline.ForCall(ctx)
 	defer cancel()
-	background := ctx.Value(backgroundKey{}) != nil
-	if background {
+	if ctx.Value(backgroundKey{}) != nil {
 		answered := s.LeaveIfIdleAfter(s.config.SetupTimeout)
 		defer answered()
 	}
-	if background || ctx.Done() != nil { // other calls never drop the session
+	if ctx.Value(backgroundKey{}) != nil || ctx.Done() != nil { // other calls never drop the session
 		answered := s.watchForFailover()
 		defer answered()
 	}

@@ -178,7 +178,7 @@ func (s *Session) ProbeWrites(ctx context.Context, binding Request, known bool) 
 	if !known || !version.Before(s.Version(), 4, 2, 0) {
 		return nil
 	}
-	if resumed = s.hangingProbe(); resumed != nil {
+	if resumed := s.hangingProbe(); resumed != nil {
 		return resumed
 	}
 	answered := make(chan struct{})

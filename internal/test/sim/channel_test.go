@@ -50,12 +50,13 @@ func (ch *channel) receive(f frame) {
 		ch.unread = append(ch.unread, f)
 	case f.kind == frameMethod:
 		ch.current = method(d.long())
-		if ch.connection.isCutOff() && khepriCommands[ch.current] > 0 {
+		switch isWrite := khepriCommands[ch.current] > 0; {
+		case isWrite && ch.connection.isCutOff():
 			ch.hang()
-		} else if !ch.closed && ch.broker.writesHang.active() && khepriCommands[ch.current] > 0 {
+		case isWrite && !ch.closed && ch.broker.writesHang.active():
 			ch.unread = []frame{f}
 			ch.broker.after(ch.broker.writesHang.remaining(), ch.readOn)
-		} else if !ch.closed || ch.current == channelOpen || ch.current == channelClose {
+		case !ch.closed || ch.current == channelOpen || ch.current == channelClose:
 			ch.answer(&d)
 		}
 	case ch.closed:

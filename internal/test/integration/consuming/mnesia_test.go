@@ -68,7 +68,7 @@ func TestFaultNodeFreezesWithMnesia(t *testing.T) {
 	})
 	running.Go(func() {
 		for tick := time.Tick(250 * time.Millisecond); hanging.Err() == nil; <-tick {
-			running.Go(func() { assert.NoError(t, q.publish(t.Context(), publisher, 1500*time.Millisecond)) })
+			running.Go(func() { assert.NoError(t, q.publish(context.WithoutCancel(hanging), publisher, 1500*time.Millisecond)) })
 		}
 	})
 	q.awaitMessage(t, time.Now())
