@@ -174,9 +174,9 @@ func (c *checker) acknowledged(d *delivery) {
 func (c *checker) requeued(d *delivery) {
 	c.deliveries[d.number].requeuedAt = time.Now()
 	// Holding back and a rate limit must not raise the delivery count. A stop or a pause may raise
-	// it once per consumer.
+	// it once per consumer. So may hanging writes, because an idle consumer then leaves its node.
 	s := c.scenario
-	limit := s.count(networkCut, brokerRestart) + s.count(consumerRestart, pause)*s.replicas
+	limit := s.count(networkCut, brokerRestart) + s.count(consumerRestart, pause, writesHang)*s.replicas
 	if d.deliveryCount > limit {
 		c.history.failf("%v has a delivery count of %d, but the events explain only %d", d, d.deliveryCount, limit)
 	}
