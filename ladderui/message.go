@@ -83,7 +83,7 @@ func newParkedMessage(p ops.Parked) message {
 // withKey returns m with Key set. The hash covers every searchable field, so messages that
 // share a messageKey always match the same searches.
 func (m message) withKey(correlationID string) message {
-	m.Key = messageKey{m.Last.UnixMilli(), hash(m.body, m.MessageID, correlationID, m.Destination+m.QuotedKey, m.Encoding, fmt.Sprint(m.headers))}
+	m.Key = messageKey{m.Last.UnixMilli(), hash(m.body, m.MessageID, correlationID, m.Destination+m.QuotedKey+m.Origin.Died(), m.Encoding, fmt.Sprint(m.headers))}
 	return m
 }
 

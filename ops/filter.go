@@ -19,6 +19,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/table"
+	"github.com/rabbitladder/ladder/internal/text/cause"
 	"github.com/rabbitladder/ladder/internal/text/content"
 	"github.com/rabbitladder/ladder/internal/wire"
 )
@@ -56,7 +57,8 @@ type Filter struct {
 var ErrUnsearchable = errors.New("ladder: the body cannot be searched")
 
 // Failed reports whether the filter selects a failed message. Since and Until apply to the time of
-// its last failure, or to its Timestamp if that time is unknown.
+// its last failure, or to its Timestamp if no failure is recorded. Dead-lettering is a failure too,
+// with a reason such as "rejected". It has no time if [ladder.Death].Count is above 1.
 func (f Filter) Failed(d *ladder.Delivery) bool {
 	selected, _ := f.CheckFailed(d)
 	return selected
@@ -72,10 +74,14 @@ func (f Filter) CheckFailed(d *ladder.Delivery) (selected bool, err error) {
 			at = d.Failure.Last
 		}
 	}
+	death, died := cause.LastDeath(d)
+	if died {
+		at = death.Time
+	}
 	if !f.matchesTime(at) || !f.matchesKey(key, hasKey) {
 		return false, nil
 	}
-	return f.matchesText(d.ContentType, d.ContentEncoding, d.Body, d.Headers, reason, d.MessageId, d.CorrelationId, d.Destination, key)
+	return f.matchesText(d.ContentType, d.ContentEncoding, d.Body, d.Headers, reason, d.MessageId, d.CorrelationId, d.Destination, key, death.Reason)
 }
 
 // Parked reports whether the filter selects a parked message. Since and Until apply to p.NotBefore.

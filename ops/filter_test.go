@@ -115,3 +115,42 @@ func TestExceptSparesWhatItCannotSearch(t *testing.T) {
 		assert.Equal(t, c.found, ops.Filter{Except: "übrig"}.Failed(d), "%+v", c)
 	}
 }
+
+func TestFilterUsesTheLastFailure(t *testing.T) {
+	t.Parallel()
+	published := time.Unix(1_800_000_000, 0)
+	handled, died := published.Add(time.Hour), published.Add(2*time.Hour)
+	failure := &ladder.Failure{Queue: "mailer", Reason: "busy", Last: handled}
+	death := func(queue string, count int) []ladder.Death {
+		return []ladder.Death{{Queue: queue, Reason: "rejected", Count: count, Time: died}}
+	}
+	for name, c := range map[string]struct {
+		failure *ladder.Failure
+		// handlerSaw has the deaths from before the handler's failure.
+		deaths, handlerSaw []ladder.Death
+		at                 time.Time
+		rejected           bool
+	}{
+		"no record":                     {at: published},
+		"dead-lettered":                 {deaths: death("mailer", 1), at: died, rejected: true},
+		"dead-lettered twice":           {deaths: death("mailer", 2), rejected: true},
+		"dead-lettered without a time":  {deaths: []ladder.Death{{Reason: "rejected", Count: 1}}, rejected: true},
+		"retried, then dead-lettered":   {failure: failure, deaths: death("mailer", 1), at: died, rejected: true},
+		"dead-lettered before and now":  {failure: failure, deaths: death("mailer", 2), handlerSaw: death("mailer", 1), rejected: true},
+		"dead-lettered, and then tried": {failure: failure, deaths: death("other", 2), handlerSaw: death("other", 2), at: handled},
+		"dead-lettered, and moved on":   {failure: failure, deaths: append(death("mailer.failed", 2), death("mailer", 1)...), at: died, rejected: true},
+		"moved on by the failed queue":  {failure: failure, deaths: death("mailer.failed", 1), at: handled},
+	} {
+		d := &ladder.Delivery{Failure: c.failure, Deaths: c.deaths, Delivery: amqp.Delivery{Timestamp: published, Headers: amqp.Table{}}}
+		for _, seen := range c.handlerSaw {
+			(&wire.Origin{Deaths: []wire.Death{wire.Death(seen)}}).AddTo(d.Headers)
+		}
+		assert.Equal(t, c.rejected, ops.Filter{Text: "rejected"}.Failed(d), name)
+		assert.Equal(t, !c.rejected, ops.Filter{Except: "rejected"}.Failed(d), name)
+		assert.Equal(t, c.failure == nil, ops.Filter{Except: "busy"}.Failed(d), name)
+		assert.Equal(t, !c.at.IsZero(), ops.Filter{Until: died.Add(time.Hour)}.Failed(d), name)
+		for _, at := range []time.Time{published, handled, died} {
+			assert.Equal(t, at.Equal(c.at), ops.Filter{Since: at, Until: at.Add(time.Second)}.Failed(d), name)
+		}
+	}
+}

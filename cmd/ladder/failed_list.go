@@ -10,6 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	tables "github.com/rabbitladder/ladder/internal/table"
+	"github.com/rabbitladder/ladder/internal/text/cause"
 	"github.com/rabbitladder/ladder/internal/text/jsontime"
 	"github.com/rabbitladder/ladder/internal/text/sheet"
 )
@@ -31,9 +32,9 @@ func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 		countColumn("bytes", 4), errorColumn, bodyColumn,
 	}
 	err = writeTable(out, list, emptyText, columns, func(d *ladder.Delivery) []any {
-		queue, last, reason := "?", cell{text: "?"}, cell{text: "?"}
+		queue, last, reason := "?", time.Time{}, cell{text: "?"}
 		if f := d.Failure; f != nil {
-			queue, last = f.Queue, cell{text: f.Last.Format(time.DateTime), short: formatShortTime(f.Last)}
+			queue, last = f.Queue, f.Last
 			reason = withKey(f.Key, f.HasKey, cell{text: strconv.Quote(excerpt(f.Reason)), short: collapseSpace(f.Reason)})
 			truncated = truncated || screenOf(out).isTerminal() || excerpt(f.Reason) != f.Reason
 		}
@@ -41,10 +42,12 @@ func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 		if origin.Exchange != "" {
 			destination += " from " + origin.Exchange
 		}
-		if d.Failure == nil && len(origin.Deaths) > 0 {
-			queue, reason.text = origin.Deaths[0].Queue, origin.Deaths[0].Reason
+		if death, died := cause.LastDeath(d); died {
+			if last = death.Time; d.Failure == nil {
+				queue, reason.text = death.Queue, death.Reason
+			}
 		}
-		return []any{d.MessageId, destination, d.Attempt, queue, last, len(d.Body), reason, bodyPreview(d.ContentType, d.ContentEncoding, d.Body)}
+		return []any{d.MessageId, destination, d.Attempt, queue, timeIfKnown(last), len(d.Body), reason, bodyPreview(d.ContentType, d.ContentEncoding, d.Body)}
 	})
 	return truncated, err
 }

@@ -48,6 +48,11 @@ func FailedMessage(d *ladder.Delivery) Message {
 			m.keys = []string{humanize.Shorten(d.Failure.Key, maxLabelBytes)}
 		}
 	}
+	if death, died := cause.LastDeath(d); died {
+		if m.Last = death.Time; d.Failure == nil {
+			m.First = death.Time
+		}
+	}
 	general, words := cause.Of(m.Reason)
 	label, hosts := cause.WithoutHosts(general)
 	m.Label, m.hosts, m.words = cmp.Or(label, "no reason recorded: RabbitMQ moved them here itself"), hosts, words
