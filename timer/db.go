@@ -1,12 +1,14 @@
 package timer
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -116,19 +118,27 @@ func (t *Timers) withHint(err error) error {
 // withoutPassword hides the text of a connection error if the database URL seems to be misparsed.
 // pgx prints the user, the database and the hosts, which may then contain parts of the password.
 func withoutPassword(err error) error {
-	failed, ok := errors.AsType[*pgconn.ConnectError](err)
-	if !ok || failed.Config == nil {
-		return err
-	}
-	c := failed.Config
-	hosts := []string{c.Host}
-	for _, fallback := range c.Fallbacks {
-		hosts = append(hosts, fallback.Host)
-	}
-	if redact.MangledDatabase(c.User, c.Database, hosts, c.RuntimeParams) {
-		return fmt.Errorf("ladder: check that the database has one URL, with special characters in its password percent-encoded: %w", redact.Error(err))
+	if isMisparsed(err) {
+		return fmt.Errorf("ladder: check that the database has one URL, with known parameters, and special characters in its password percent-encoded: %w", redact.Error(err))
 	}
 	return err
+}
+
+func isMisparsed(err error) bool {
+	switch failed := err.(type) { //nolint:errorlint // errors.As would find only the first host's error
+	case *pgconn.ConnectError:
+		c := cmp.Or(failed.Config, &pgconn.Config{})
+		hosts := []string{c.Host}
+		for _, fallback := range c.Fallbacks {
+			hosts = append(hosts, fallback.Host)
+		}
+		return redact.MangledDatabase(c.User, c.Database, hosts, c.RuntimeParams)
+	case *pgconn.ConnectionError: // from pgxpool.New2; an error in the URL has no host, and can quote any part
+		return (failed.Info.Host == "" && strings.Contains(failed.Error(), `"`)) || redact.MangledDatabase(failed.Info.User, failed.Info.Database, []string{failed.Info.Host}, nil)
+	case interface{ Unwrap() []error }:
+		return slices.ContainsFunc(failed.Unwrap(), isMisparsed)
+	}
+	return err != nil && isMisparsed(errors.Unwrap(err))
 }
 
 // sqlState returns PostgreSQL's code for an error, or "".

@@ -25,7 +25,12 @@ type relayPool struct {
 
 // newRelayPool does not connect yet. The caller must close the reserve pool.
 func newRelayPool(ctx context.Context, shared *pgxpool.Pool) (*relayPool, error) {
-	config := shared.Config() // a copy, with the application's hooks and tracers
+	config := shared.Config()              // a copy, with the application's hooks and tracers
+	if o := config.New2Options; o != nil { // NewWithConfig would panic
+		o.MaxConns, o.MinConns, o.MinIdleConns, o.MaxConnIdleTime = 1, new(int32), new(int32), new(reserveIdleTimeout)
+		reserve, err := pgxpool.New2(ctx, config.ConnString(), *o)
+		return &relayPool{shared, reserve}, err
+	}
 	config.MaxConns, config.MinConns, config.MinIdleConns, config.MaxConnIdleTime = 1, 0, 0, reserveIdleTimeout
 	reserve, err := pgxpool.NewWithConfig(ctx, config)
 	return &relayPool{shared, reserve}, err

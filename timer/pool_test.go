@@ -86,3 +86,37 @@ func TestFaultRelayNamesAFullPool(t *testing.T) {
 	taken.Release()
 	require.Equal(t, id, inbox.wait(t, 1)[0].MessageId)
 }
+
+func TestRelayOnAFullPoolOfNew2(t *testing.T) {
+	t.Parallel()
+	s, broker := newSite(t), brokertest.VHost(t)
+	inbox := newMailbox(t, broker)
+	s.schedule(timer.Timer{Destination: "mail"})
+	var opened atomic.Int32
+	pool, err := pgxpool.New2(t.Context(), postgrestest.URL(t), pgxpool.Options{
+		MaxConns: 2, MinConns: new(int32(2)), MinIdleConns: new(int32(2)),
+		AfterConnect: func(context.Context, *pgx.Conn) error { opened.Add(1); return nil },
+	})
+	require.NoError(t, err)
+	t.Cleanup(pool.Close)
+	for range 2 {
+		taken, err := pool.Acquire(t.Context())
+		require.NoError(t, err)
+		t.Cleanup(taken.Release)
+	}
+	full := *s
+	full.pool = pool
+	full.relay(newPublisher(t, broker), timer.RelayConfig{})
+	inbox.wait(t, 1)
+	require.EqualValues(t, 3, opened.Load(), "the reserve is one connection, with the pool's hooks")
+}
+
+func TestPoolOfNew2NamesAnInvalidParameter(t *testing.T) {
+	t.Parallel()
+	timers, err := timer.New(timer.Config{})
+	require.NoError(t, err)
+	pool, err := pgxpool.New2(t.Context(), "postgres://127.0.0.1:1/shop?connect_timeout=2s", pgxpool.Options{})
+	require.NoError(t, err)
+	defer pool.Close()
+	require.ErrorContains(t, timers.Migrate(t.Context(), pool), "connect_timeout")
+}

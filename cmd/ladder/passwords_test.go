@@ -143,6 +143,15 @@ func TestMangledURLsShowNoPassword(t *testing.T) { //nolint:paralleltest // it r
 		_, err = api.Overview(ctx)
 		return []any{api, err}
 	})
+	usePool := func(ctx context.Context, pool *pgxpool.Pool, c *ladder.Connection) []any {
+		defer pool.Close()
+		p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: c})
+		require.NoError(t, err)
+		relay, err := timers.NewRelay(pool, p, timer.RelayConfig{Logger: c.Logger})
+		require.NoError(t, err)
+		_, err = timers.Status(ctx, pool)
+		return []any{err, timers.Migrate(ctx, pool), relay.Run(ctx), p.Close(ctx)}
+	}
 	check("database of a program", "postgres", 200, func(ctx context.Context, url string, c *ladder.Connection) []any {
 		config, err := pgxpool.ParseConfig(url)
 		if err != nil {
@@ -151,13 +160,17 @@ func TestMangledURLsShowNoPassword(t *testing.T) { //nolint:paralleltest // it r
 		offlineDatabase(config.ConnConfig)
 		pool, err := pgxpool.NewWithConfig(ctx, config)
 		require.NoError(t, err)
-		defer pool.Close()
-		p, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: c})
-		require.NoError(t, err)
-		relay, err := timers.NewRelay(pool, p, timer.RelayConfig{Logger: c.Logger})
-		require.NoError(t, err)
-		_, err = timers.Status(ctx, pool)
-		return []any{err, timers.Migrate(ctx, pool), relay.Run(ctx), p.Close(ctx)}
+		return usePool(ctx, pool, c)
+	})
+	check("database of a program with New2", "postgres", 300, func(ctx context.Context, url string, c *ladder.Connection) []any {
+		var options pgxpool.Options
+		network := offlineDatabase(new(pgx.ConnConfig))
+		options.Connection.DialFunc, options.Connection.LookupFunc = network.DialFunc, network.LookupFunc
+		pool, err := pgxpool.New2(ctx, url, options)
+		if err != nil {
+			return nil // the program's own call
+		}
+		return usePool(ctx, pool, c)
 	})
 	check("database of the command", "postgres", 1000, func(ctx context.Context, url string, _ *ladder.Connection) []any {
 		flags := ladderFlags{Database: url}
