@@ -45,7 +45,7 @@ func (c *Client) awaitConnection(ctx context.Context, setup Setup) (*connection,
 		if err != nil {
 			return nil, err
 		}
-		err = s.SetUp(ctx, setup)
+		err = s.SetUpOrRecheck(ctx, setup)
 		switch {
 		case err == nil:
 			return c.connectionFor(s), nil

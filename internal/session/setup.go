@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -34,6 +35,7 @@ func WithHelp(setup Setup, attributes ...any) []any {
 type setupRun struct {
 	startedAt time.Time
 	mayBeLazy bool
+	rechecks  int // see SetUpOrRecheck; guarded by setupMu, and passed on to the next run
 	done      chan struct{}
 	// The fields below are set before done is closed.
 
@@ -50,6 +52,22 @@ const setupRetryInterval = time.Second
 // most once a second, and calls in between return its last error.
 func (s *Session) SetUp(ctx context.Context, setup Setup) error {
 	return s.SetUpAgain(ctx, setup, time.Time{}, nil)
+}
+
+// SetUpOrRecheck is like SetUp, but repeats an earlier run that found an object missing, which the
+// program may have declared since. After a few repetitions, setupRetryInterval applies as usual.
+func (s *Session) SetUpOrRecheck(ctx context.Context, setup Setup) error {
+	const maxRechecks = 3
+	calledAt := time.Now()
+	if err := s.SetUp(ctx, setup); !errors.Is(err, ErrMissing) {
+		return err
+	}
+	s.setupMu.Lock()
+	if r := s.setups[setup]; r != nil && r.startedAt.Before(calledAt) && r.rechecks < maxRechecks && !r.endedAt.IsZero() {
+		r.endedAt, r.rechecks = time.Time{}, r.rechecks+1 // SetUp has waited for this run, so it is done
+	}
+	s.setupMu.Unlock()
+	return s.SetUp(ctx, setup)
 }
 
 // SetUpAgain is like SetUp, for a caller that found one of the setup's objects missing at the time
@@ -94,6 +112,7 @@ func (s *Session) ensureSetupRun(setup Setup, missingAt time.Time, missingErr er
 	r := s.setups[setup]
 	if r == nil || isClosed(r.done) && s.needsRerun(setup, r, missingAt) {
 		r = &setupRun{startedAt: time.Now(), mayBeLazy: r == nil && missingErr == nil && setup.Needs() == nil, done: make(chan struct{})}
+		r.rechecks = cmp.Or(s.setups[setup], r).rechecks
 		s.setups[setup] = r
 		go s.runSetup(setup, r, missingAt, missingErr)
 	}
