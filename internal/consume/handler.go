@@ -40,10 +40,11 @@ type Lifetimes struct {
 }
 
 // Interrupted reports whether a handler that returned err was cut short: either the Handling
-// context has ended, or a shutdown has begun and err wraps Running.Err().
+// context has ended, or a shutdown has begun and err wraps Running's error or its cause.
 func (contexts Lifetimes) Interrupted(err error) (yes bool) {
 	defer func() { _ = recover() }() // an error's methods can panic
-	return contexts.Handling.Err() != nil || contexts.Running.Err() != nil && errors.Is(err, contexts.Running.Err())
+	wraps := func(ended error) bool { return ended != nil && errors.Is(err, ended) }
+	return contexts.Handling.Err() != nil || wraps(contexts.Running.Err()) || wraps(context.Cause(contexts.Running))
 }
 
 // A Worker handles messages without a subscription, for tests on a virtual clock.

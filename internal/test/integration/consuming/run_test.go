@@ -270,3 +270,37 @@ func TestFaultRunEndsARequestThatHangs(t *testing.T) {
 	assert.GreaterOrEqual(t, time.Since(stopped), 20*time.Second)
 	assert.Contains(t, fixture.Receive(t, page), "EOF")
 }
+
+// An errgroup ends its context with a cause, and net/http returns that cause.
+func TestShutdownWithACauseUsesNoAttempt(t *testing.T) {
+	t.Parallel()
+	for name, runStopsFirst := range map[string]bool{"the context ends": false, "Run stops, and then the context ends": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l, address := fixture.Small(t), brokertest.VHost(t)
+			rabbit := fixture.ConnectionTo(address)
+			publisher := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: rabbit})
+			ctx, cancel := context.WithCancelCause(testwait.Context(t))
+			defer cancel(nil)
+			handling, began := context.WithCancel(ctx)
+			defer began()
+			handler := func(context.Context, *ladder.Delivery) error {
+				began()
+				<-ctx.Done()
+				return &url.Error{Op: "Get", Err: context.Cause(ctx)}
+			}
+			err := ladder.Run(ctx, consumerOf(t, l, rabbit, "work").With(handler), ladder.Task(func(running context.Context) error {
+				assert.NoError(t, publisher.Publish(running, "work", amqp.Publishing{}))
+				<-handling.Done()
+				context.AfterFunc(running, func() { cancel(http.ErrServerClosed) })
+				if !runStopsFirst {
+					cancel(http.ErrServerClosed)
+				}
+				return io.EOF
+			}))
+			require.ErrorIs(t, err, io.EOF)
+			fixture.WaitForCount(t, address, "work", 1)
+			assert.Equal(t, 1, attemptInQueue(t, l, address))
+		})
+	}
+}
