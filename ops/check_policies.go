@@ -51,8 +51,13 @@ func (d *diagnosis) checkPolicies() {
 		}
 	}
 	for v, names := range found {
+		if v.severity == harmless {
+			d.notes = append(d.notes, fmt.Sprintf("%s: %s: %s", v.code, v.policyTitle, v.describe(names)))
+			continue
+		}
 		d.add(v.severity, v.code, v.policyTitle, v.describe(names), v.remedy())
 	}
+	slices.Sort(d.notes)
 }
 
 // requireSafeStoppedQueue returns an error if a policy would delete stopped messages. The queue
@@ -262,7 +267,9 @@ func byteCount(_ *snapshot.Snapshot, q management.Queue) int64 {
 	return optional.OrZero(q.ReadyBytes) + optional.OrZero(q.DeadLetteringBytes)
 }
 
-var ignoredKeyRules = []policyRule{{roleLevel, nil, Warning, PolicyDeadLetter, "This has no effect on them, because a queue's own arguments win."}}
+const harmless Severity = "" // the rule gives a line of Report.Notes, and no finding
+
+var ignoredKeyRules = []policyRule{{roleLevel, nil, harmless, PolicyDeadLetter, "This has no effect on them, because a queue's own arguments win."}}
 
 const hiddenMessagesText = "A message that is read and put back is hidden for a while. For that reason, ladder refuses to list, replay or drop these messages."
 

@@ -67,7 +67,8 @@ const (
 	// PolicyOverflow is a policy that overrides reject-publish on a queue of the ladder. That turns
 	// at-least-once dead-lettering off, so messages can be lost.
 	PolicyOverflow Code = "policy-overflow"
-	// PolicyDeadLetter is a policy that sets dead-lettering options on queues of the ladder.
+	// PolicyDeadLetter is a policy that sets dead-lettering options on queues of the ladder. An
+	// option without an effect gives only a line of Report.Notes that begins with this code.
 	PolicyDeadLetter Code = "policy-dead-letter"
 	// PolicyDeliveryLimit is a policy that limits how often a message can be read and put back. A
 	// message that exceeds the limit leaves its level early, or is dropped from the parking queue.

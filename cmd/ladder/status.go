@@ -119,18 +119,18 @@ func (s *status) addUnreadFailures() {
 	s.addUnreadQueues("which failed queue belongs to %s. Only the total counts those in --failed-queues", func(q ops.ConsumerQueue) bool { return missing[ladder.FailedQueue(q.Queue)] })
 }
 
-// notes describes unbound queues, stopped and stranded messages, and a past restart. None changes
-// the exit code.
+// notes describes unbound queues, stopped and stranded messages, a past restart, and policies
+// without an effect. Notes do not change the exit code themselves.
 func (s *status) notes() []string {
 	notes := slices.Concat(s.totals.Unbound, overview.StoppedNotes(s.ladder, s.Report))
 	if s.Stranded != "" {
 		notes = append(notes, s.Stranded)
 	}
-	return append(notes, restartNotes(s.Report)...)
+	return slices.Concat(notes, notesWithCode(s.Report, ops.BrokerRestarted), notesWithCode(s.Report, ops.PolicyDeadLetter))
 }
 
-func restartNotes(r *ops.Report) []string {
-	return slices.DeleteFunc(slices.Clone(r.Notes), func(note string) bool { return !strings.HasPrefix(note, string(ops.BrokerRestarted)+":") })
+func notesWithCode(r *ops.Report, code ops.Code) []string {
+	return slices.DeleteFunc(slices.Clone(r.Notes), func(note string) bool { return !strings.HasPrefix(note, string(code)+":") })
 }
 
 // An exchangeStatus counts the due messages in the entry queue of a user's exchange.

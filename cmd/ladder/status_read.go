@@ -30,7 +30,7 @@ func (r *statusReader) read(ctx context.Context) (*status, error) {
 				found.Findings = append(found.Findings, f)
 			}
 		}
-		found.Notes = append(found.Notes, restartNotes(r.report)...)
+		found.Notes = append(found.Notes, notesWithCode(r.report, ops.BrokerRestarted)...)
 		return newStatus(r.operator.Ladder(), found, r.groups, r.onlyQueue), nil
 	}
 	found, err := r.inspect(ctx, r.operator.Inspect)

@@ -125,10 +125,6 @@ var faults = []fault{
 		code: ops.PolicyDeadLetter, severity: ops.Error, object: "policy harm", says: "dead-letter-routing-key",
 	},
 	{
-		name: "a policy sets a dead-letter exchange", make: setPolicy("queues", "level", false, map[string]any{"dead-letter-exchange": "amq.fanout"}), heal: deletePolicy(false),
-		code: ops.PolicyDeadLetter, severity: ops.Warning, object: "policy harm", says: "amq.fanout",
-	},
-	{
 		name: "a policy limits deliveries", make: setPolicy("queues", "parking$", false, map[string]any{"delivery-limit": 5}), heal: deletePolicy(false),
 		code: ops.PolicyDeliveryLimit, severity: ops.Warning, object: "policy harm", says: "PREFIX.parking. Its delivery-limit is 5",
 	},
@@ -313,6 +309,17 @@ func TestFindings(t *testing.T) {
 			require.NoError(t, s.operator.Verify(testwait.Context(t), ops.Warning))
 		})
 	}
+}
+
+func TestPolicyWithoutAnEffectIsANote(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
+	s.healthy()
+	setPolicy("queues", ".*", false, map[string]any{"dead-letter-exchange": "amq.fanout", "dead-letter-strategy": "at-most-once"})(s)
+	report, err := s.operator.Inspect(testwait.Context(t))
+	require.NoError(t, err)
+	assert.Regexp(t, `policy-dead-letter: policy harm.*amq.fanout.*policy-dead-letter: policy harm.*at-most-once`, report.Notes)
+	require.NoError(t, s.operator.Verify(testwait.Context(t), ops.Warning))
 }
 
 func TestVerifyTellsErrorsFromWarnings(t *testing.T) {
