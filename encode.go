@@ -86,10 +86,11 @@ func (l *Ladder) maxUnits() uint64 { return 1<<l.config.Levels - 1 }
 // A destination is what consumers bind a queue to: any UTF-8 string of 1 to [Ladder.MaxDestination]
 // bytes. Dots separate words. A word may be empty, but must not be exactly "*" or "#".
 //
-// If you publish on your own channel instead of with a [Publisher], avoid two traps:
+// If you publish on your own channel instead of with a [Publisher], avoid three traps:
 //
 //   - Call [Ladder.Declare] first. If the route's exchange is missing, the broker drops the message
 //     and closes the channel.
+//   - Leave Expiration empty. Otherwise the message can arrive early.
 //   - Never copy received headers unchanged. Before RabbitMQ 4, their x-death can lose the message,
 //     or block a level for all services. [Ladder.ParseDelivery] removes that header.
 func (l *Ladder) Route(d time.Duration, destination string) (Route, error) {

@@ -57,7 +57,6 @@ func (d *diagnosis) checkPolicies() {
 		}
 		d.add(v.severity, v.code, v.policyTitle, v.describe(names), v.remedy())
 	}
-	slices.Sort(d.notes)
 }
 
 // requireSafeStoppedQueue returns an error if a policy would delete stopped messages. The queue
@@ -312,13 +311,14 @@ func hasDelayedRetry(s *snapshot.Snapshot, q management.Queue, _ any) bool {
 const changePolicyRemedy = "Change the policy's pattern or priority so that it does not apply to the ladder, or remove this key from it."
 
 func (r *policyRule) remedy() string {
-	if r.roles == roleLevel|roleParking|roleStopped|roleEntry|roleHolding {
+	switch {
+	case r.roles == roleLevel|roleParking|roleStopped|roleEntry|roleHolding:
 		return "You can keep the policy if these queues stay far below the limit. Otherwise raise the limit, or change the policy so that it does not apply to the ladder."
-	}
-	if r.roles == roleFailed || r.roles == roleMissingFailed {
+	case r.roles == roleFailed && r.code == PolicyTTL:
+		return "Change the policy's pattern so that it does not match failed queues, for example by ending it with $. To delete old failures, run `ladder failed drop QUEUE --until 30d --note TEXT`."
+	case r.roles == roleFailed || r.roles == roleMissingFailed:
 		return "Change the policy's pattern so that it does not match failed queues, for example by ending it with $. Or remove this key from it."
-	}
-	if r.roles == roleEntry {
+	case r.roles == roleEntry:
 		return "An entry queue's name ends with that of its queue or exchange, so begin patterns for your queues with ^. " + changePolicyRemedy
 	}
 	return changePolicyRemedy

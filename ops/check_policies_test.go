@@ -64,6 +64,21 @@ func TestLargeLimitIsAWarningUntilAQueueNearsIt(t *testing.T) {
 	}
 }
 
+func TestRemedyForATTLOnFailedQueues(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	d := &diagnosis{ladder: l, snapshot: snapshot.New()}
+	s := d.snapshot
+	s.Queue["a.failed"], s.Failed.Queues = management.Queue{Name: "a.failed", Type: "quorum"}, []snapshot.FailedQueue{{Queue: "a.failed"}}
+	s.Policies.Regular = policy.NewList("policy", []management.Policy{{
+		Name: "tidy", Pattern: "failed", ApplyTo: "all", Definition: management.Definition{"message-ttl": 1000.0},
+	}}, "")
+	d.checkPolicies()
+	require.Len(t, d.findings, 1)
+	require.Regexp(t, "ladder failed drop .*--until", d.findings[0].Remedy)
+}
+
 // BenchmarkPolicies reports how much longer the check takes with ten times the queues and policies.
 func BenchmarkPolicies(b *testing.B) {
 	l, err := ladder.New(ladder.Config{})

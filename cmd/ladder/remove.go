@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/optional"
@@ -61,8 +62,8 @@ func (c *removeCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	}
 	if c.Force {
 		err = o.RemoveByForce(ctx)
-	} else {
-		err = o.Remove(ctx)
+	} else if err = o.Remove(ctx); err != nil && strings.Contains(err.Error(), "queue limit") {
+		err = fmt.Errorf("%w; the check for messages needs more queues, so raise that limit, or use --force, which deletes any messages", err)
 	}
 	if err != nil {
 		return err

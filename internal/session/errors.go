@@ -19,7 +19,7 @@ var (
 )
 
 // Explain adds ErrAccessRefused to a broker's error that denies access, and ErrMissing to an error
-// about a missing object. It returns other errors unchanged.
+// about a missing object. It also adds ErrQueueLimit, and returns other errors unchanged.
 func Explain(err error) error {
 	refused, ok := errors.AsType[*amqp.Error](err)
 	if !ok || tokenRefusedPattern.MatchString(refused.Reason) {
@@ -30,9 +30,14 @@ func Explain(err error) error {
 		return withSentinel(ErrAccessRefused, err)
 	case refused.Code == amqp.NotFound && !NodeDown(refused):
 		return withSentinel(ErrMissing, err)
+	case strings.Contains(refused.Reason, "queue limit") && !errors.Is(err, ErrQueueLimit):
+		return fmt.Errorf("%w; %w", err, ErrQueueLimit)
 	}
 	return err
 }
+
+// ErrQueueLimit is wrapped if the virtual host or the cluster may have no more queues.
+var ErrQueueLimit = errors.New("raise that limit or delete unused queues (a ladder needs one queue for each of its levels)")
 
 func withSentinel(sentinel, err error) error {
 	if errors.Is(err, sentinel) {

@@ -132,3 +132,15 @@ func TestSlowRefusalOfASetupReachesTheWholeBatch(t *testing.T) {
 		}
 	})
 }
+
+func TestRefusalsNameTheNextStep(t *testing.T) {
+	t.Parallel()
+	withWorkingCluster(t, oldVersion, func(s service, _ *logText) {
+		p, ctx := s.boundPublisher(), s.t.Context()
+		expiring := anyMessage
+		expiring.Expiration = "2000"
+		require.ErrorContains(s.t, p.Publish(ctx, "mail", expiring), "ConsumerConfig.MaxAge")
+		require.ErrorContains(s.t, p.PublishDelayed(ctx, "mail", time.Hour, anyMessage), "more Levels")
+		require.ErrorContains(s.t, p.PublishBatch(ctx, []ladder.Message{{Destination: "mail", Delay: time.Hour}}), "more Levels")
+	})
+}
