@@ -15,6 +15,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/wire"
 )
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
@@ -42,7 +43,8 @@ func bindRetries(ctx context.Context, l *ladder.Ladder, ch *amqp.Channel) error 
 var policy = ladder.FixedSteps{time.Second, time.Minute, time.Hour} // three retries
 
 func retry(ctx context.Context, publisher *ladder.Publisher, d *ladder.Delivery, cause error) error {
-	next := d.Publishing() // its Headers are never nil
+	next := d.Publishing()     // its Headers are never nil
+	next.Priority = d.Priority // omit this on RabbitMQ 4.0 to 4.2, where the publisher refuses a priority
 	failures, _ := d.Headers["billing-failures"].(int64)
 	if delay, again := policy.Next(int(failures)+1, cause); again {
 		next.Headers["billing-failures"] = failures + 1
@@ -98,11 +100,16 @@ func TestLoop(t *testing.T) { //nolint:paralleltest // it changes the policy
 		})
 	}()
 
-	require.NoError(t, publisher.PublishDelayed(ctx, "invoice", wait, amqp.Publishing{MessageId: "hopeless", Body: []byte("17")}))
+	var priority uint8
+	if !wire.PriorityDelaysExpiry(brokertest.For(t).Broker.Version()) {
+		priority = 7
+	}
+	require.NoError(t, publisher.PublishDelayed(ctx, "invoice", wait, amqp.Publishing{Priority: priority, MessageId: "hopeless", Body: []byte("17")}))
 	for _, destination := range []string{"invoice", "billing.retry", "billing.retry"} {
 		d := fixture.Receive(t, calls)
 		assert.Equal(t, destination, d.Destination)
 		assert.Equal(t, 1, d.Attempt)
+		assert.Equal(t, priority, d.Priority)
 	}
 	dead, err := fixture.OpenChannel(t, url).Consume("billing.dead", "", true, false, false, false, nil)
 	require.NoError(t, err)
