@@ -34,19 +34,6 @@ TESTED  := $(LONGEST) $(filter-out $(LONGEST) ./internal/test/compat/% ./interna
 SLOW := $(filter $(call with,brokertest\.Main|postgrestest\.|testserver\.Slow) ./internal/test/servers/,$(TESTED))
 UNIT := $(filter-out $(SLOW),$(TESTED))
 
-# The fault tests that take too long for the gate of CI, without the prefix TestFault. docs/guarantees.md names none of them.
-LONG := InspectTheReplicasOfAJournal InspectACluster InspectAStandstill ManagementAPIOfATwin ClusterSharesLeaders
-LONG += SlowScanMakesNoMessageLate PassBesideAPublisher StopReportsAPossibleBurst RecipeForWrongRemindersSparesCorrectOnes StopNamesTheBacklog
-LONG += TokensAreRenewed MigrateAJournal Install RemoveWhileMessagesMove MigrateWaitsForHoldingQueues PauseEndsAfterARestart
-LONG += ShortLivedQueuesAndAKilledBroker MoveKilledAgainAndAgain InspectAFullQueue ParkingPolicyFreesWhatIsStuck
-LONG += InspectStuckDeadLetters AlertsKnowWhatRabbitMQExports AlertsFireAndStaySilent AlarmLeavesNoHeldMessageOnItsWay
-LONG += Control ControlOfACluster PagesKeepNoBodies StopForAnHour Outage LateMessage
-LONG += WhenWillTheBacklogBeGone PageShowsABlockedLevel AlarmEndsAScan ScanWaitsForABurstBetweenLevels
-LONG += ChangeConvertsAQueue ChangeRenamesAQueue ChangeRetiresAQueue ChangeMovesToAnotherBroker DelaysOfAYear
-LONG += RerunHidesNoFault PauseWaitsForBusyConsumers NodeLosesItsPeers OAuthRecipe SmallBroker
-LONG += LeasesLastWhileTheBrokerConfirms SlowClaim SlowRelayStops NodeFreezesWithMnesia
-LONG_PATTERN := TestFault($(subst $() ,|,$(LONG)))\b
-
 # The packages with tests that make test runs on a broker.
 QUICK := $(call with,brokertest\.Quick)
 
@@ -127,7 +114,7 @@ test-faults: PACKAGES = $(filter $(call with,^func TestFault),$(filter-out $(MOD
 test-faults: ## kill brokers, split clusters and cut networks
 	@scripts/ensure-broker
 	@scripts/ensure-promtool
-	@$(WITHBROKER) $(SLOWTEST) -tags grafana -run '^TestFault' -skip '^$(LONG_PATTERN)' -p 2 -parallel 5 $(TESTFLAGS)
+	@$(WITHBROKER) $(SLOWTEST) -tags grafana -run '^TestFault' -skip '^TestFaultLong' -p 2 -parallel 5 $(TESTFLAGS)
 
 .PHONY: test-modules
 test-modules: PACKAGES = $(filter $(MODULES),$(TESTED))
@@ -136,17 +123,18 @@ test-modules: ## run the tests of the modules that need PostgreSQL or a browser,
 	@scripts/ensure-postgres
 	@scripts/ensure-chromium
 	@$(COMPILE)
-	@$(WITHBROKER) $(SLOWTEST) -skip '^$(LONG_PATTERN)' -parallel 12 $(TESTFLAGS)
+	@$(WITHBROKER) $(SLOWTEST) -skip '^TestFaultLong' -parallel 12 $(TESTFLAGS)
 
+# The gate of CI leaves out the tests whose names begin with TestFaultLong.
 .PHONY: test-long
-test-long: PACKAGES = $(filter $(call with,^func $(LONG_PATTERN)),$(TESTED))
+test-long: PACKAGES = $(filter $(call with,^func TestFaultLong),$(TESTED))
 test-long: ## run the slowest fault tests, which the two targets above leave out
 	@scripts/ensure-broker
 	@scripts/ensure-postgres
 	@scripts/ensure-promtool
 	@scripts/ensure-chromium
 	@scripts/ensure-faketime
-	@$(WITHBROKER) $(SLOWTEST) -tags grafana -run '^$(LONG_PATTERN)' -p 2 -parallel 5 $(TESTFLAGS)
+	@$(WITHBROKER) $(SLOWTEST) -tags grafana -run '^TestFaultLong' -p 2 -parallel 5 $(TESTFLAGS)
 
 # Watermill's tests have a data race of their own. With the tag stress they wait longer.
 .PHONY: test-watermill

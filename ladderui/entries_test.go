@@ -25,7 +25,7 @@ func TestFaultPageNamesAFullQueue(t *testing.T) {
 	s.open("", false).sees("error: entry-stuck", "It is full", "rabbitmqctl eval", "no consumer")
 }
 
-func TestFaultPageShowsABlockedLevel(t *testing.T) {
+func TestFaultLongPageShowsABlockedLevel(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	ch := s.channel()

@@ -105,7 +105,7 @@ func TestOneBadBodyAmongMany(t *testing.T) {
 	}
 }
 
-func TestFaultOutage(t *testing.T) {
+func TestFaultLongOutage(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Private(t)
 	s := newSiteOn(t, broker, nil)
@@ -142,7 +142,7 @@ func (t *tab) seesReady(n string) {
 	t.sees("Ready\n" + n + "\n")
 }
 
-func TestFaultStopForAnHour(t *testing.T) {
+func TestFaultLongStopForAnHour(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	page := s.open("", false)
@@ -164,7 +164,7 @@ func TestFaultStopForAnHour(t *testing.T) {
 	during.sees("A pause has ended.")
 }
 
-func TestFaultLateMessage(t *testing.T) {
+func TestFaultLongLateMessage(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	page := s.open("", true)

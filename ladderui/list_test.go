@@ -121,7 +121,7 @@ func TestAGroupThatAnotherReaderHasIsNotEmpty(t *testing.T) {
 	assert.Contains(t, text, "the list would be incomplete")
 }
 
-func TestFaultPagesKeepNoBodies(t *testing.T) { // no t.Parallel: it measures the heap
+func TestFaultLongPagesKeepNoBodies(t *testing.T) { // no t.Parallel: it measures the heap
 	s := newSite(t, nil)
 	body := []byte(strings.Repeat("a", 1<<20))
 	s.store(queue, 150, func(_ int, m *amqp.Publishing) { m.Body = body })

@@ -136,7 +136,7 @@ func TestHeaderNamesClusterAndVirtualHost(t *testing.T) {
 	}
 }
 
-func TestFaultWhenWillTheBacklogBeGone(t *testing.T) {
+func TestFaultLongWhenWillTheBacklogBeGone(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	const backlog, each = 6000, 50 * time.Millisecond // five minutes

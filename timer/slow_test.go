@@ -110,7 +110,7 @@ func TestFaultSlowBrokerGetsEachMessageOnceAndInOrder(t *testing.T) {
 }
 
 // The messages are written at once, and the last is confirmed after 40 seconds.
-func TestFaultLeasesLastWhileTheBrokerConfirms(t *testing.T) {
+func TestFaultLongLeasesLastWhileTheBrokerConfirms(t *testing.T) {
 	t.Parallel()
 	b := newBacklog(t, 3, 10, 20_000)
 	stop := b.relay(b.narrowPublisher(15_000), timer.RelayConfig{})
@@ -126,7 +126,7 @@ func TestFaultLeasesLastWhileTheBrokerConfirms(t *testing.T) {
 }
 
 // One claim takes longer than a lease lasts, and another relay looks for expired leases.
-func TestFaultSlowClaim(t *testing.T) {
+func TestFaultLongSlowClaim(t *testing.T) {
 	t.Parallel()
 	const count, size, bytesPerSecond = 500, 60_000, 600_000
 	for name, store := range map[string]func(*testing.T) backlog{
@@ -164,7 +164,7 @@ func (b backlog) awaitClaim() {
 }
 
 // Each relay would need minutes to finish what it has begun.
-func TestFaultSlowRelayStops(t *testing.T) {
+func TestFaultLongSlowRelayStops(t *testing.T) {
 	t.Parallel()
 	finish := func(b backlog, stop func()) {
 		b.awaitClaim()

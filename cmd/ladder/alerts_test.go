@@ -266,7 +266,7 @@ func late(seconds string) string {
 }
 
 // Each scenario starts with a healthy cluster. Prometheus begins to scrape it at minute 0.
-func TestFaultAlertsFireAndStaySilent(t *testing.T) {
+func TestFaultLongAlertsFireAndStaySilent(t *testing.T) {
 	t.Parallel()
 	type change = func(s scraped)
 	const held, many, reliably = "LadderDeadLettersStuck", "0+9000x1000", "at_least_once"
@@ -544,7 +544,7 @@ func (s scraped) scrape(t *testing.T, endpoint, instance, url string) {
 
 // The rules and the dashboard select metrics that RabbitMQ really exports, in each version and in a
 // cluster.
-func TestFaultAlertsKnowWhatRabbitMQExports(t *testing.T) {
+func TestFaultLongAlertsKnowWhatRabbitMQExports(t *testing.T) {
 	t.Parallel()
 	nodes := brokertest.Cluster(t, 2)
 	do := func(arguments ...string) ran {

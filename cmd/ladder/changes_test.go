@@ -437,7 +437,7 @@ func (s *changingService) busyClassicQueue() (stopPublisher func()) {
 	return stopPublisher
 }
 
-func TestFaultChangeConvertsAQueue(t *testing.T) {
+func TestFaultLongChangeConvertsAQueue(t *testing.T) {
 	t.Parallel()
 	withAndWithoutIsolation(t, longLadder, func(s *changingService) {
 		stopPublisher := s.busyClassicQueue()
@@ -456,7 +456,7 @@ func TestFaultChangeConvertsAQueue(t *testing.T) {
 	})
 }
 
-func TestFaultChangeRenamesAQueue(t *testing.T) {
+func TestFaultLongChangeRenamesAQueue(t *testing.T) {
 	t.Parallel()
 	withAndWithoutIsolation(t, longLadder, func(s *changingService) {
 		stopPublisher := s.busyClassicQueue()
@@ -472,7 +472,7 @@ func TestFaultChangeRenamesAQueue(t *testing.T) {
 	})
 }
 
-func TestFaultChangeRetiresAQueue(t *testing.T) {
+func TestFaultLongChangeRetiresAQueue(t *testing.T) {
 	t.Parallel()
 	withAndWithoutIsolation(t, shortLadder, func(s *changingService) {
 		stop := s.replica(mailerOf("reminder"))
@@ -498,7 +498,7 @@ func TestFaultChangeRetiresAQueue(t *testing.T) {
 }
 
 // Another virtual host stands for the other broker.
-func TestFaultChangeMovesToAnotherBroker(t *testing.T) {
+func TestFaultLongChangeMovesToAnotherBroker(t *testing.T) {
 	t.Parallel()
 	from, to := newChangingService(t, longLadder), newChangingService(t, longLadder)
 	to.attemptLog = from.attemptLog

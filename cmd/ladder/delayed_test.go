@@ -55,7 +55,7 @@ func TestStopWrongReminders(t *testing.T) {
 		strings.Join(actionsOf(t, do("actions -o json")), "\n"))
 }
 
-func TestFaultRecipeForWrongRemindersSparesCorrectOnes(t *testing.T) {
+func TestFaultLongRecipeForWrongRemindersSparesCorrectOnes(t *testing.T) {
 	t.Parallel()
 	s, fixed := newChangingService(t, 14), time.Now().Add(-time.Minute)
 	remind := func(id string, sent time.Time) error {
@@ -83,7 +83,7 @@ func TestFaultRecipeForWrongRemindersSparesCorrectOnes(t *testing.T) {
 	assert.ElementsMatch(t, correct, csvColumn(t, s.do("delayed", "scan", "--yes", "-o", "csv"), "message_id"), brokertest.LostOrEarly)
 }
 
-func TestFaultStopNamesTheBacklog(t *testing.T) {
+func TestFaultLongStopNamesTheBacklog(t *testing.T) {
 	t.Parallel()
 	flags, address := at(t)
 	do := succeeding(t, append(flags, "--levels=2"))

@@ -15,7 +15,7 @@ import (
 )
 
 // The test holds the message itself, so that it decides when the message is due.
-func TestFaultMigrateWaitsForHoldingQueues(t *testing.T) {
+func TestFaultLongMigrateWaitsForHoldingQueues(t *testing.T) {
 	t.Parallel()
 	address, in, migrate := migrating(t)
 	brokertest.UseLevels(t, address)

@@ -38,7 +38,7 @@ func TestDeclareInspectAndRemoveAJournal(t *testing.T) {
 }
 
 // A retry is noted in the old ladder, moves, and succeeds in the new one.
-func TestFaultMigrateAJournal(t *testing.T) {
+func TestFaultLongMigrateAJournal(t *testing.T) {
 	t.Parallel()
 	address, in, migrate := migrating(t)
 	brokertest.UseLevels(t, address)

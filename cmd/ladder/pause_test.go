@@ -47,7 +47,7 @@ func TestPauseAndResume(t *testing.T) {
 // A consumer may need 20 seconds to notice a pause, and can stay subscribed while it finishes two
 // rounds of prefetched messages. A real consumer checks at a random time, so this one plays the
 // worst case.
-func TestFaultPauseWaitsForBusyConsumers(t *testing.T) {
+func TestFaultLongPauseWaitsForBusyConsumers(t *testing.T) {
 	t.Parallel()
 	const noticeTime, handlerTime = 20 * time.Second, 8 * time.Second
 	flags, address := at(t)

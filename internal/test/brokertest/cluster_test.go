@@ -8,9 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestFaultControlOfACluster tests a partition and the loss of a node. It is one test, because the start of a
-// cluster is slow.
-func TestFaultControlOfACluster(t *testing.T) {
+// TestFaultLongControlOfACluster tests a partition and the loss of a node. It is one test, because
+// the start of a cluster is slow.
+func TestFaultLongControlOfACluster(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()

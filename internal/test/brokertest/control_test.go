@@ -12,9 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestFaultControl tests all methods that control a broker. It is one test, because each start
+// TestFaultLongControl tests all methods that control a broker. It is one test, because each start
 // takes seconds.
-func TestFaultControl(t *testing.T) {
+func TestFaultLongControl(t *testing.T) {
 	t.Parallel()
 	b := Private(t)
 	require.True(t, b.CanControl())

@@ -90,7 +90,7 @@ func (p *composeProject) up(t *testing.T) string {
 
 // The broker of examples/broker takes more messages than fit below its memory watermark, without
 // an alarm. It keeps them when its container is killed and replaced.
-func TestFaultSmallBroker(t *testing.T) {
+func TestFaultLongSmallBroker(t *testing.T) {
 	t.Parallel()
 	const messages, batchSize, level = 150_000, 250, 16
 	project := newComposeProject(t)

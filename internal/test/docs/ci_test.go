@@ -54,16 +54,8 @@ func TestCIRunsAllTests(t *testing.T) {
 
 func TestGateHasTheTestsOfAllGuarantees(t *testing.T) {
 	t.Parallel()
-	faults := map[string]bool{}
-	for _, source := range files(t, "_test.go") {
-		for _, found := range regexp.MustCompile(`(?m)^func TestFault(\w+)\(`).FindAllStringSubmatch(source, -1) {
-			faults[found[1]] = true
-		}
-	}
-	promised := words(t, "docs/guarantees.md", `TestFault(\w+)`)
-	for _, long := range words(t, "Makefile", `(?m)^LONG [:+]= (.*)`) {
-		assert.True(t, faults[long], "there is no TestFault%s", long)
-		assert.NotContains(t, promised, long)
+	for _, name := range words(t, "docs/guarantees.md", `(TestFault\w+)`) {
+		assert.NotRegexp(t, `^TestFaultLong`, name, "the gate leaves this test out")
 	}
 }
 

@@ -19,9 +19,9 @@ const (
 	version    = "v0.999.0" // no real release has it, so no cache or proxy does
 )
 
-// TestFaultInstall tries a release and then makes it, in a copy of the repository. It installs both
-// with the variables that the script prints.
-func TestFaultInstall(t *testing.T) {
+// TestFaultLongInstall tries a release and then makes it, in a copy of the repository. It installs
+// both with the variables that the script prints.
+func TestFaultLongInstall(t *testing.T) {
 	testserver.Slow(t)
 	clone, origin := releasable(t)
 	commit, before := shell(t, clone, "git rev-parse HEAD"), stateOf(t, clone)

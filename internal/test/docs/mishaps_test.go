@@ -16,33 +16,33 @@ var testsOfMishaps = []string{
 	// Handlers fail, and there is a journal.
 	"TestFailingHandlersAreNotWell",
 	// A provider is down.
-	"TestStatusNamesMishaps TestFaultAlertsFireAndStaySilent",
+	"TestStatusNamesMishaps TestFaultLongAlertsFireAndStaySilent",
 	// One customer is down.
 	"TestStatusNamesMishaps",
 	// Messages run out of attempts.
-	"TestStatusNamesMishaps TestFaultAlertsFireAndStaySilent",
+	"TestStatusNamesMishaps TestFaultLongAlertsFireAndStaySilent",
 	// The consumers are gone, or keep crashing.
 	"TestAQueueThatStandsStillIsNotWell TestAlertsOfBacklogs",
 	// Handlers hang.
 	"TestStatusShowsHangingHandlers TestHangingHandlerIsLoggedOnce TestAlertsOfBacklogs",
 	// The consumers are too slow.
-	"TestFaultStatusNamesSlowConsumers TestLateMessageIsLogged TestFaultAlertsFireAndStaySilent",
+	"TestFaultStatusNamesSlowConsumers TestLateMessageIsLogged TestFaultLongAlertsFireAndStaySilent",
 	// A queue stays paused.
 	"TestStatusNamesMishaps TestAlertsOfBacklogs",
 	// A queue is unbound while it has messages.
-	"TestUnboundQueueIsShown TestAlertsOfBacklogs TestFaultAlertsFireAndStaySilent",
+	"TestUnboundQueueIsShown TestAlertsOfBacklogs TestFaultLongAlertsFireAndStaySilent",
 	// A destination is misspelled.
-	"TestStatusSaysWhoFailsAndWhy TestFaultAlertsFireAndStaySilent",
+	"TestStatusSaysWhoFailsAndWhy TestFaultLongAlertsFireAndStaySilent",
 	// Your exchange is deleted.
-	"TestStatusNamesMishaps TestExchangeDeletedAndDeclaredAgain TestFaultAlertsFireAndStaySilent",
+	"TestStatusNamesMishaps TestExchangeDeletedAndDeclaredAgain TestFaultLongAlertsFireAndStaySilent",
 	// A queue is full, and rejects messages.
-	"TestStatusNamesMishaps TestFaultInspectAFullQueue TestAlertsOfEntries TestFaultAlertsFireAndStaySilent",
+	"TestStatusNamesMishaps TestFaultLongInspectAFullQueue TestAlertsOfEntries TestFaultLongAlertsFireAndStaySilent",
 	// Stopped messages are forgotten.
 	"TestStoppedMessagesAreNotWell TestAlertsOfStoppedMessages",
 	// A TTL policy matches the ladder.
 	"TestStatusNamesMishaps TestTTLPolicyIsLoggedAndShown",
 	// One of the ladder's queues is deleted.
-	"TestStatusNamesMishaps TestOnlyAMessageDeclaresADeletedLevelAgain TestFaultAlertsFireAndStaySilent",
+	"TestStatusNamesMishaps TestOnlyAMessageDeclaresADeletedLevelAgain TestFaultLongAlertsFireAndStaySilent",
 	// One of the ladder's queues is purged.
 	"TestStatusCannotSeeAPurge",
 	// The broker comes back empty.
@@ -52,17 +52,17 @@ var testsOfMishaps = []string{
 	// The broker has restarted.
 	"TestFaultInspectAfterARestart TestLogNamesTheNodeButNoPassword",
 	// One node of a cluster is down.
-	"TestFaultInspectACluster TestADeadNodeIsPrintedOnce",
+	"TestFaultLongInspectACluster TestADeadNodeIsPrintedOnce",
 	// The broker lacks memory or disk space.
 	"TestFaultInspectAlarms TestFaultMemoryAlarm",
 	// The management API is unreachable.
 	"TestStatusNamesAnUnreachableAPI TestFaultSilentAPIIsNotBlamedOnADistantBroker",
 	// No relay runs.
-	"TestStatusNamesMishaps TestInspectChecksTimers TestFaultAlertsFireAndStaySilent",
+	"TestStatusNamesMishaps TestInspectChecksTimers TestFaultLongAlertsFireAndStaySilent",
 	// The broker refuses a timer for good.
-	"TestStatusNamesMishaps TestFaultAlertsFireAndStaySilent",
+	"TestStatusNamesMishaps TestFaultLongAlertsFireAndStaySilent",
 	// A schedule stays paused.
-	"TestStatusNamesMishaps TestFaultAlertsFireAndStaySilent",
+	"TestStatusNamesMishaps TestFaultLongAlertsFireAndStaySilent",
 }
 
 func TestMishapsHaveTestsAndQuoteTheProduct(t *testing.T) {

@@ -49,7 +49,7 @@ func enterToy(t *testing.T, test, after string) {
 	require.NoError(t, exec.CommandContext(t.Context(), "go", "work", "init", ".", root).Run())
 }
 
-func TestFaultRerunHidesNoFault(t *testing.T) {
+func TestFaultLongRerunHidesNoFault(t *testing.T) {
 	testserver.Slow(t)
 	const flaky = "server(t); flake(t); " // by itself, this is repeated and then passes
 	const crashed, late, serverless, twice = "has crashed", "after its last test", "needs no server", "second attempt"

@@ -29,8 +29,8 @@ var assumptions = []struct{ behaviour, test string }{
 	{"an alarm blocks a connection after a publish, and says so", "TestFaultMemoryAlarm"},
 	{"deleting an exchange if unused fails only if it has a binding", "TestBrokerRefusesMissingObjectsAndExchangesInUse"},
 	{"the refusal of x-stream-offset names the queue's type", "TestBrokerNamesTheQueueTypeWhenItRefusesAnOffset"},
-	{"a node without its peers answers reads, but no writes", "TestFaultNodeLosesItsPeers"},
-	{"writes can hang on all nodes, while reads and queues work", "TestFaultNodeFreezesWithMnesia"},
+	{"a node without its peers answers reads, but no writes", "TestFaultLongNodeLosesItsPeers"},
+	{"writes can hang on all nodes, while reads and queues work", "TestFaultLongNodeFreezesWithMnesia"},
 
 	{"topic exchanges route by pattern, also to other exchanges", "TestConformance"},
 	{"a queue dead-letters a message with its key after x-message-ttl", "TestConformance"},

@@ -38,7 +38,7 @@ func useTokens(rabbit *ladder.Connection, config *clientcredentials.Config) {
 	// docs: end
 }
 
-func TestFaultOAuthRecipe(t *testing.T) {
+func TestFaultLongOAuthRecipe(t *testing.T) {
 	t.Parallel()
 	const life = 20 * time.Second
 	broker := brokertest.Private(t)

@@ -32,9 +32,10 @@ const (
 	maxDetour = 29 * time.Second
 )
 
-// TestFaultNodeLosesItsPeers cuts one node of three off from the others, while clients still reach
-// it. The library's timeouts and net_ticktime have their defaults, so all cases share one long cut.
-func TestFaultNodeLosesItsPeers(t *testing.T) {
+// TestFaultLongNodeLosesItsPeers cuts one node of three off from the others, while clients still
+// reach it. The library's timeouts and net_ticktime have their defaults, so all cases share one
+// long cut.
+func TestFaultLongNodeLosesItsPeers(t *testing.T) {
 	t.Parallel()
 	nodes := brokertest.Cluster(t, 3)
 	khepri, err := nodes[0].UsesKhepri(testwait.Context(t))

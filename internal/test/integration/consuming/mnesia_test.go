@@ -19,9 +19,9 @@ import (
 
 var localQuorumQueue = map[string]any{"x-queue-type": "quorum", "x-queue-leader-locator": "client-local"}
 
-// TestFaultNodeFreezesWithMnesia freezes the node of a service's publishing connection. Its
+// TestFaultLongNodeFreezesWithMnesia freezes the node of a service's publishing connection. Its
 // consumers and queues are on another node, so only the hanging writes can stop the service.
-func TestFaultNodeFreezesWithMnesia(t *testing.T) {
+func TestFaultLongNodeFreezesWithMnesia(t *testing.T) {
 	t.Parallel()
 	nodes := brokertest.Cluster(t, 3)
 	khepri, err := nodes[0].UsesKhepri(testwait.Context(t))

@@ -20,7 +20,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// The cases in this file share the cluster of TestFaultInspectACluster.
+// The cases in this file share the cluster of TestFaultLongInspectACluster.
 
 // acceptsEachNode uses the API of each node, with AMQP behind a proxy.
 func (s *site) acceptsEachNode(nodes []*brokertest.Broker) {

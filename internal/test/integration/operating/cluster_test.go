@@ -15,7 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-func TestFaultInspectACluster(t *testing.T) {
+func TestFaultLongInspectACluster(t *testing.T) {
 	t.Parallel()
 	nodes := brokertest.Cluster(t, 3)
 	// A new and busy cluster of 3.10 can refuse to create a virtual host for the test.

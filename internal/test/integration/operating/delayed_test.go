@@ -104,7 +104,7 @@ func TestScanOfTheLevelsSeesEachMessageOnce(t *testing.T) {
 
 // A burst is in no level while the dead-letter worker passes it on. The burst expires behind a
 // message that blocks its level until the scan reads the level above.
-func TestFaultScanWaitsForABurstBetweenLevels(t *testing.T) {
+func TestFaultLongScanWaitsForABurstBetweenLevels(t *testing.T) {
 	t.Run("alone", func(t *testing.T) { stopBurst(t, ladder.Quorum, func(*site) {}) })
 	t.Run("beside a publisher", func(t *testing.T) { stopBurst(t, ladder.Quorum, (*site).keepGrowing) })
 	t.Run("classic", func(t *testing.T) { stopBurst(t, ladder.Classic, (*site).keepGrowing) })
@@ -135,7 +135,7 @@ func (s *site) keepGrowing() { s.keepDelaying(time.Hour, 2*time.Millisecond) }
 
 func isNotSteady(m ops.Delayed) bool { return m.MessageID != "steady" }
 
-func TestFaultPassBesideAPublisher(t *testing.T) {
+func TestFaultLongPassBesideAPublisher(t *testing.T) {
 	for name, queueType := range map[string]ladder.QueueType{"quorum": ladder.Quorum, "classic": ladder.Classic} {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 3, Unit: time.Hour, QueueType: queueType})
@@ -149,7 +149,7 @@ func TestFaultPassBesideAPublisher(t *testing.T) {
 	}
 }
 
-func TestFaultStopReportsAPossibleBurst(t *testing.T) {
+func TestFaultLongStopReportsAPossibleBurst(t *testing.T) {
 	config := ladder.Config{Levels: 2, Unit: time.Hour}
 	level := fixture.MustLadder(t, config).Level(1)
 	for name, totals := range map[string]any{
@@ -326,7 +326,7 @@ func (s *site) keepDelaying(delay, interval time.Duration) {
 }
 
 // From RabbitMQ 4.3 on, a scan keeps its own copies unacknowledged until it leaves their level.
-func TestFaultSlowScanMakesNoMessageLate(t *testing.T) {
+func TestFaultLongSlowScanMakesNoMessageLate(t *testing.T) {
 	t.Parallel()
 	for name, rate := range map[string]float64{"slower than the publisher": 10, "one pause outlasts the level": 0.02} {
 		t.Run(name, func(t *testing.T) {
@@ -384,7 +384,7 @@ func TestStopsThatCannotBe(t *testing.T) {
 }
 
 // This test does not run in parallel with tests that would notice the alarm.
-func TestFaultAlarmEndsAScan(t *testing.T) {
+func TestFaultLongAlarmEndsAScan(t *testing.T) {
 	const n = 300
 	broker := brokertest.Controlled(t)
 	s := newSite(t, broker, oneLevel)

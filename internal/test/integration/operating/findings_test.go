@@ -339,7 +339,7 @@ func TestVerifyTellsErrorsFromWarnings(t *testing.T) {
 }
 
 // Dead letters are stuck because the delivery exchange is missing.
-func TestFaultInspectStuckDeadLetters(t *testing.T) {
+func TestFaultLongInspectStuckDeadLetters(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.Controlled(t), ladder.Config{Levels: 4})
 	s.healthy()

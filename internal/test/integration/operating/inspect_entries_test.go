@@ -87,7 +87,7 @@ func TestFindingsOfEntries(t *testing.T) {
 }
 
 // The remedies must work long before the broker's next retry.
-func TestFaultInspectAFullQueue(t *testing.T) {
+func TestFaultLongInspectAFullQueue(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Private(t)
 	eval := func(code string) {

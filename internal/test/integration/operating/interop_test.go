@@ -86,7 +86,7 @@ func (s *site) onlyFinds(code ops.Code) {
 }
 
 // The policy unblocks a ladder.
-func TestFaultParkingPolicyFreesWhatIsStuck(t *testing.T) {
+func TestFaultLongParkingPolicyFreesWhatIsStuck(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.Controlled(t), ladder.Config{Format: ladder.FormatNServiceBusV2})
 	stick := func(destination string, delay time.Duration) {

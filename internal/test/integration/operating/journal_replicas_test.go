@@ -13,7 +13,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-func TestFaultInspectTheReplicasOfAJournal(t *testing.T) {
+func TestFaultLongInspectTheReplicasOfAJournal(t *testing.T) {
 	t.Parallel()
 	nodes := brokertest.Cluster(t, 3)
 	// The classic queues are on the first node, so only the stream suffers from the loss of the others.

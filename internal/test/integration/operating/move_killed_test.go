@@ -85,7 +85,7 @@ func (m mover) run(t *testing.T, batches int) bool {
 	return process.Wait() != nil
 }
 
-func TestFaultMoveKilledAgainAndAgain(t *testing.T) {
+func TestFaultLongMoveKilledAgainAndAgain(t *testing.T) {
 	t.Parallel()
 	const messages, kills = 12_000, 10
 	broker := brokertest.For(t).Broker

@@ -169,7 +169,7 @@ func TestPauseForRefuses(t *testing.T) {
 	s.pause(boundQueue)
 }
 
-func TestFaultPauseEndsAfterARestart(t *testing.T) {
+func TestFaultLongPauseEndsAfterARestart(t *testing.T) {
 	t.Parallel()
 	const d = 40 * time.Second
 	broker, ctx := brokertest.Private(t), t.Context()

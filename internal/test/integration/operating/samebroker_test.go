@@ -16,7 +16,7 @@ import (
 )
 
 // The twin has the same cluster name, node name, virtual host, users and ladder, and no statistics.
-func TestFaultManagementAPIOfATwin(t *testing.T) {
+func TestFaultLongManagementAPIOfATwin(t *testing.T) {
 	t.Parallel()
 	ctx := fixture.Unhurried(t)
 	s, other := newSite(t, brokertest.Controlled(t), fixture.Slow()), brokertest.Private(t)

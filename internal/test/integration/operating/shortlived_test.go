@@ -198,7 +198,7 @@ func TestRoutesWithoutAQueueAreFoundAndCleaned(t *testing.T) {
 	fixture.WaitForCount(t, s.url, "pod", 1)
 }
 
-func TestFaultShortLivedQueuesAndAKilledBroker(t *testing.T) {
+func TestFaultLongShortLivedQueuesAndAKilledBroker(t *testing.T) {
 	t.Parallel()
 	const n = 100
 	broker := brokertest.Private(t)

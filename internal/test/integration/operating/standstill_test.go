@@ -37,7 +37,7 @@ func headlines(r *ops.Report) (all []string) {
 	return all
 }
 
-func TestFaultInspectAStandstill(t *testing.T) {
+func TestFaultLongInspectAStandstill(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Private(t)
 	ctl := func(arguments ...string) {

@@ -47,7 +47,7 @@ func newTokenLogin(url string, passwords map[int64]func() string) *tokenLogin {
 	return login
 }
 
-func TestFaultTokensAreRenewed(t *testing.T) { //nolint:tparallel // the alarm affects the whole broker
+func TestFaultLongTokensAreRenewed(t *testing.T) { //nolint:tparallel // the alarm affects the whole broker
 	t.Parallel()
 	broker := brokertest.Private(t)
 	fixture.EnableOAuth(t, broker)

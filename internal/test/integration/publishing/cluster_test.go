@@ -89,10 +89,10 @@ func TestFaultCluster(t *testing.T) {
 	require.NoError(t, stop())
 }
 
-// TestFaultClusterSharesLeaders declares a ladder of the default shape and counts the queues that
-// each node leads. Measured on 3.10.8, in every run: 9, 9 and 8 of 26. The test allows more,
+// TestFaultLongClusterSharesLeaders declares a ladder of the default shape and counts the queues
+// that each node leads. Measured on 3.10.8, in every run: 9, 9 and 8 of 26. The test allows more,
 // because a busy machine can make a queue elect another leader.
-func TestFaultClusterSharesLeaders(t *testing.T) {
+func TestFaultLongClusterSharesLeaders(t *testing.T) {
 	t.Parallel()
 	nodes := brokertest.Cluster(t, 3)
 	l := fixture.MustLadder(t, ladder.Config{})

@@ -260,10 +260,10 @@ func TestRemove(t *testing.T) {
 	fixture.RequireGone(t, l, url)
 }
 
-// TestFaultRemoveWhileMessagesMove checks that the broker can still dead-letter afterwards. When
-// queues were deleted while messages moved, RabbitMQ 4.3 stopped dead-lettering from all quorum
-// queues, about every second time.
-func TestFaultRemoveWhileMessagesMove(t *testing.T) {
+// TestFaultLongRemoveWhileMessagesMove checks that the broker can still dead-letter afterwards.
+// When queues were deleted while messages moved, RabbitMQ 4.3 stopped dead-lettering from all
+// quorum queues, about every second time.
+func TestFaultLongRemoveWhileMessagesMove(t *testing.T) {
 	t.Parallel()
 	const rounds, messages = 8, 5000
 	broker := brokertest.Private(t)

@@ -266,7 +266,7 @@ func TestNoHoldingWithoutADeliveryExchange(t *testing.T) {
 
 // A message expires late by the time that it took to reach its holding queue, and then blocks that
 // queue as long. In an alarm, that time has no limit unless the connection ends.
-func TestFaultAlarmLeavesNoHeldMessageOnItsWay(t *testing.T) {
+func TestFaultLongAlarmLeavesNoHeldMessageOnItsWay(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Private(t)
 	s, w := newHoldingSetting(t, broker.VHost(t), ladder.Config{Levels: 8}), new(fixture.WatchedConnection)

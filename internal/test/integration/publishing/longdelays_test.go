@@ -17,9 +17,9 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
-// TestFaultDelaysOfAYear moves a broker's clock to just before each hop of five messages, and
+// TestFaultLongDelaysOfAYear moves a broker's clock to just before each hop of five messages, and
 // watches that hop. Nothing else is published, so only its own timer can wake a level.
-func TestFaultDelaysOfAYear(t *testing.T) {
+func TestFaultLongDelaysOfAYear(t *testing.T) {
 	t.Parallel()
 	const (
 		day = 24 * time.Hour
