@@ -30,12 +30,18 @@ func (s *site) reported(queue string) ops.ConsumerQueue {
 	return report.Queues[i]
 }
 
-// pauseObjects returns the exchanges and queues of all pauses.
-func (s *site) pauseObjects() []string {
+// waitForPauseObjects waits until the given exchanges and queues are all that is left of pauses. The
+// broker can still list a pause's lock, an exclusive queue, after its connection has closed.
+func (s *site) waitForPauseObjects(want ...string) {
 	s.Helper()
-	queues, err := s.broker.Queues(testwait.Context(s), s.vhost)
-	require.NoError(s, err)
-	return slices.DeleteFunc(append(s.exchanges(), queues...), func(name string) bool { return !strings.Contains(name, "pause") })
+	var left []string
+	testwait.Poll(testwait.Limit, func() bool {
+		queues, err := s.broker.Queues(testwait.Context(s), s.vhost)
+		require.NoError(s, err)
+		left = slices.DeleteFunc(append(s.exchanges(), queues...), func(name string) bool { return !strings.Contains(name, "pause") })
+		return slices.Equal(left, want)
+	})
+	assert.ElementsMatch(s, want, left)
 }
 
 func TestTheBrokerEndsAPause(t *testing.T) {
@@ -64,7 +70,7 @@ func TestTheBrokerEndsAPause(t *testing.T) {
 	s.eventually("a message is taken", func() bool { return g.started.Load() > 0 })
 	assert.False(t, time.Now().Before(end), "the pause ended early")
 	s.logged("queue is resumed", 3)
-	s.eventually("nothing is left", func() bool { return len(s.pauseObjects()) == 0 })
+	s.waitForPauseObjects()
 }
 
 func TestPauseSaysWhenWhoAndWhy(t *testing.T) {
@@ -100,11 +106,11 @@ func TestPauseSaysWhenWhoAndWhy(t *testing.T) {
 
 	require.NoError(t, blind.PauseFor(ctx, boundQueue, time.Hour))
 	require.NoError(t, blind.Resume(ctx, boundQueue))
-	assert.Empty(t, s.pauseObjects())
+	s.waitForPauseObjects()
 	require.NoError(t, blind.PauseFor(ctx, boundQueue, time.Hour))
 	assert.Empty(t, s.reported(boundQueue).PauseNote)
 	require.NoError(t, s.operator.RemoveByForce(ctx))
-	assert.Empty(t, s.pauseObjects())
+	s.waitForPauseObjects()
 }
 
 func TestPauseForBesideAnEarlierVersion(t *testing.T) {
@@ -129,14 +135,14 @@ func TestPauseForBesideAnEarlierVersion(t *testing.T) {
 	assert.NotZero(t, q.PausedSince)
 	assert.NotZero(t, q.PausedUntil)
 	deleteQueue(names.PauseTimer())(s) // as its expiry does
-	assert.Empty(t, s.pauseObjects())
+	s.waitForPauseObjects()
 
 	require.NoError(t, s.operator.With(ops.Intent{Note: "old"}).PauseFor(ctx, boundQueue, time.Hour))
 	s.do(func(ch *amqp.Channel) error { // as an earlier version resumes
 		require.NoError(t, ch.ExchangeDelete(string(names.Paused()), false, false))
 		return ch.ExchangeDelete(string(names.PauseHint()), false, false)
 	})
-	assert.Equal(t, []string{names.PauseTimer()}, s.pauseObjects())
+	s.waitForPauseObjects(names.PauseTimer())
 }
 
 // Permissions that were written by hand for the two marks have been enough for Pause and Resume.
@@ -150,7 +156,7 @@ func TestPauseNeedsNoPermissionForItsNote(t *testing.T) {
 	require.NoError(t, o.With(ops.Intent{Note: "why"}).Pause(ctx, boundQueue))
 	assert.True(t, s.reported(boundQueue).Paused)
 	require.NoError(t, o.Resume(ctx, boundQueue))
-	assert.Empty(t, s.pauseObjects())
+	s.waitForPauseObjects()
 }
 
 func TestPauseForRefuses(t *testing.T) {
@@ -165,7 +171,7 @@ func TestPauseForRefuses(t *testing.T) {
 	err := s.operator.PauseFor(ctx, boundQueue, time.Hour)
 	require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 	require.ErrorContains(t, err, "must not set expires")
-	assert.Empty(t, s.pauseObjects())
+	s.waitForPauseObjects()
 	s.pause(boundQueue)
 }
 
@@ -187,5 +193,5 @@ func TestFaultLongPauseEndsAfterARestart(t *testing.T) {
 		require.Less(t, time.Since(q.PausedUntil), d+testwait.Limit)
 	}
 	t.Logf("ended %s late", time.Since(q.PausedUntil))
-	assert.Empty(t, s.pauseObjects())
+	s.waitForPauseObjects()
 }
