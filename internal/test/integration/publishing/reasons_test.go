@@ -2,7 +2,8 @@ package publishing_test
 
 import (
 	"context"
-	"strings"
+	"fmt"
+	"net"
 	"testing"
 	"time"
 
@@ -16,41 +17,37 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
-// TestHealthyNamesTheConnectionLimit has a limit of one connection for a consumer that needs two.
-// Either of the two can be the one that is refused.
+// TestHealthyNamesTheConnectionLimit ends one of a consumer's two connections, and the broker refuses
+// the next. The limit is 0, because the broker's count of connections can be wrong in both directions.
 func TestHealthyNamesTheConnectionLimit(t *testing.T) {
 	t.Parallel()
-	l, direct := fixture.Small(t), brokertest.VHost(t)
-	brokertest.UseLevels(t, direct) // a stand-in would take the one connection
-	proxy, through := brokertest.Proxied(t, direct)
-	o := &fixture.Outcomes{}
-	count := func(event string) (n int) {
-		_, events := o.Seen()
-		for _, e := range events {
-			if e == event {
-				n++
-			}
-		}
-		return n
-	}
-	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: fixture.Impatient(o, through), Queue: "work"})
-	require.NoError(t, err)
-	fixture.StartConsumer(t, c, func(context.Context, *ladder.Delivery) error { return nil })
-	limitConnections(t, direct, 1)
-	for named := 0; named < 6; {
-		require.Eventually(t, func() bool { return count("up") > count("lost") }, testwait.Limit, time.Millisecond)
-		before := count("lost")
-		proxy.Cut()
-		require.Eventually(t, func() bool { return count("lost") > before }, testwait.Limit, time.Millisecond)
-		var err error
-		require.Eventually(t, func() bool {
-			err = c.Healthy()
-			return err == nil || strings.Contains(err.Error(), "connection limit (1) is reached")
-		}, testwait.Limit, 5*time.Millisecond)
-		if err != nil { // or the broker has let both in, which it does if they come at once
-			require.ErrorIs(t, err, ladder.ErrNotConnected)
-			named++
-		}
+	for lost := range 2 {
+		t.Run(fmt.Sprint("connection ", lost), func(t *testing.T) {
+			t.Parallel()
+			l, url := fixture.Small(t), brokertest.VHost(t)
+			brokertest.UseLevels(t, url) // the limit would refuse a stand-in too
+			connection, sockets := fixture.Patient(url), make(chan net.Conn, 2)
+			fixture.Internals.SetDial(connection, func(ctx context.Context, network, address string) (net.Conn, error) {
+				socket, err := new(net.Dialer).DialContext(ctx, network, address)
+				select {
+				case sockets <- socket:
+				default:
+				}
+				return socket, err
+			})
+			c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: connection, Queue: "work"})
+			require.NoError(t, err)
+			fixture.StartConsumer(t, c, func(context.Context, *ladder.Delivery) error { return nil })
+			both := []net.Conn{fixture.Receive(t, sockets), fixture.Receive(t, sockets)}
+
+			limitConnections(t, url, 0)
+			require.NoError(t, both[lost].Close())
+			require.EventuallyWithT(t, func(collect *assert.CollectT) {
+				err := c.Healthy()
+				require.ErrorIs(collect, err, ladder.ErrNotConnected)
+				require.ErrorContains(collect, err, "connection limit (0) is reached")
+			}, testwait.Limit, 5*time.Millisecond)
+		})
 	}
 }
 
