@@ -340,7 +340,7 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 	require.Equal(t, 0, command(t, append(flags, "declare")...).code)
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
-	looked := &reports{enough: 3, cancel: cancel}
+	looked := &reports{marker: "All is well.", enough: 3, cancel: cancel}
 	code := run(ctx, append(flags, "inspect", "--watch", "--every", "100ms"), streams{strings.NewReader(""), looked, io.Discard})
 	assert.Equal(t, 0, code)
 	assert.GreaterOrEqual(t, looked.seen, 3)
@@ -348,12 +348,13 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 
 // reports is a writer that ends a context after enough reports.
 type reports struct {
+	marker       string // a text that each report has once
 	enough, seen int
 	cancel       context.CancelFunc
 }
 
 func (r *reports) Write(text []byte) (int, error) {
-	r.seen += strings.Count(string(text), "All is well.")
+	r.seen += strings.Count(string(text), r.marker)
 	if r.seen >= r.enough {
 		r.cancel()
 	}

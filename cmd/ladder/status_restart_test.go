@@ -84,10 +84,9 @@ func TestARestartBecomesANoteAfterADay(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	var watched strings.Builder
-	out := io.MultiWriter(&watched, &reports{enough: 3, cancel: cancel})
+	out := io.MultiWriter(&watched, &reports{marker: l.String() + " in ", enough: 3, cancel: cancel})
 	assert.Zero(t, run(ctx, append(flags, "status", "--watch", "--every=100ms"), streams{strings.NewReader(""), out, io.Discard}))
-	assert.Equal(t, strings.Count(watched.String(), l.String()+" in "), strings.Count(watched.String(), note),
-		"only the first report reads messages, but each has the note")
+	assert.Equal(t, 3, strings.Count(watched.String(), note), "only the first report reads messages, but each has the note")
 
 	do("realign")
 	assert.NotContains(t, do("status").out, note)

@@ -150,7 +150,7 @@ func TestStatusWatches(t *testing.T) {
 	s := newJournalFixture(t)
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
-	looked := &reports{enough: 3, cancel: cancel}
+	looked := &reports{marker: "All is well.", enough: 3, cancel: cancel}
 	assert.Zero(t, run(ctx, append(s.flags, "status", "--watch", "--every=100ms"), streams{strings.NewReader(""), looked, io.Discard}))
 	assert.Equal(t, 3, looked.seen)
 }
