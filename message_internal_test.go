@@ -19,6 +19,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/confirm"
 	"github.com/rabbitladder/ladder/internal/holding"
 	"github.com/rabbitladder/ladder/internal/pattern"
+	"github.com/rabbitladder/ladder/internal/wire"
 )
 
 // provenPacker returns a packer whose first connection had a good echo. Unless config has a limit,
@@ -139,4 +140,31 @@ func TestBCCKeysMatchNoBinding(t *testing.T) {
 		}
 	}
 	assert.Greater(t, kept, 500)
+}
+
+// A message on its own channel waits for the confirm of the one before, so such retries are slow.
+func TestRetriesShareAChannelOnceTheirPermissionIsProven(t *testing.T) {
+	t.Parallel()
+	l, err := New(Config{})
+	require.NoError(t, err)
+	for name, c := range map[string]struct {
+		origin wire.Origin
+		user   string
+	}{
+		"original routing key": {origin: wire.Origin{Routed: true, Exchange: "shop", RoutingKey: "order.created"}},
+		"another's UserId":     {user: "sender"},
+	} {
+		b := &builder{ladder: l, maxBytes: defaultMaxMessageBytes}
+		retry := func(result error) (ownChannel bool) {
+			headers := amqp.Table{}
+			c.origin.AddTo(headers)
+			out := b.rebuild(t.Context(), &amqp.Delivery{UserId: c.user}, "work", time.Now().Add(time.Minute), headers)
+			write(t, out, 1)
+			require.False(t, b.permissions.recordResult(out, result, slog.New(slog.DiscardHandler)))
+			return out.OwnChannel
+		}
+		assert.True(t, retry(ErrNacked), name)
+		assert.True(t, retry(nil), "%s: a nack proves nothing", name)
+		assert.False(t, retry(nil), name)
+	}
 }

@@ -442,3 +442,27 @@ func TestDrainingSchedulerDefersAllMessages(t *testing.T) {
 	assert.Equal(t, Defer, step.Action)
 	assert.Positive(t, step.Wait)
 }
+
+// A failed probe is deferred. Probes that ignored the limit would run up a debt, and no other
+// message could be deferred until that is paid.
+func TestProbesWaitForTheLimitOnDeferrals(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := newKeyedGate(10)
+		defer g.Stop()
+		first := start(g, "down", 1)[0]
+		first.ReportUnavailable("1", time.Second, errDown)
+		first.Release()
+		time.Sleep(time.Minute)
+		s := NewScheduler[int](g, 10)
+		for range deferralBurst {
+			s.Add("other", time.Time{}, 0)
+			require.Equal(t, Defer, s.Next(0).Action)
+		}
+
+		assert.Empty(t, start(g, "down", 1))
+		assert.Len(t, start(g, "healthy", 1), 1)
+		time.Sleep(deferralInterval)
+		assert.Len(t, start(g, "down", 1), 1)
+	})
+}

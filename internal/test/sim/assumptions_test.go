@@ -16,7 +16,7 @@ import (
 // Where RabbitMQ promises nothing, the fake does the worst: it drops unconfirmed messages with their
 // channel, and the transient messages of classic queues at a restart.
 //
-// The fake has no holding queues, streams, elections, priorities or heartbeats.
+// The fake has no holding queues, elections, priorities or heartbeats, and its streams can't be read.
 // It does not compare the arguments of a declaration, route by BCC, or add headers such as x-death.
 // It adds x-delivery-count only under lowDeliveryLimit, and does not enforce that limit. Unlike a
 // quorum queue, it never delivers after a cancel. It has none of RabbitMQ's bugs.

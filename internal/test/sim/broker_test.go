@@ -21,6 +21,8 @@ const (
 
 	oldVersion = "3.10.8"
 	newVersion = "4.3.6"
+
+	stream ladder.QueueType = "stream" // only the journal is one, and the checker ignores its notes
 )
 
 // A broker is a fake RabbitMQ with one virtual host. Call its methods inside update.
@@ -196,7 +198,9 @@ func (b *broker) store(p publish) (outcome string) {
 		return "stored, and waits for its confirm"
 	}
 	p.answer(basicAck)
-	b.checker.confirmed(p.message)
+	if targets[0].kind != stream {
+		b.checker.confirmed(p.message)
+	}
 	return "confirmed"
 }
 
@@ -240,7 +244,9 @@ func (b *broker) enqueue(q *queue, m message) {
 	added := &queued{message: m, queue: q, position: b.lastPosition, arrived: time.Now()}
 	q.ready = append(q.ready, added)
 	b.history.addf("%s enters %s", m.body, q.name)
-	b.checker.enqueued(added)
+	if q.kind != stream {
+		b.checker.enqueued(added)
+	}
 	if ttl, ok := q.ttl(); ok {
 		b.after(ttl, func() { b.expire(q) })
 	}

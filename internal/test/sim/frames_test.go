@@ -114,6 +114,9 @@ const (
 	hasDeliveryMode    flags = 1 << 12
 	hasPriority        flags = 1 << 11
 	hasCorrelationID   flags = 1 << 10
+	hasReplyTo         flags = 1 << 9
+	hasExpiration      flags = 1 << 8
+	hasMessageID       flags = 1 << 7
 )
 
 func (f flags) has(flag flags) bool { return f&flag != 0 }
@@ -225,12 +228,13 @@ func (d *decoder) field() any {
 	}
 }
 
-// A contentHeader has the properties of a message. Changes to headers and persistent are not
-// encoded.
+// A contentHeader has the properties of a message. Changes to headers, persistent and messageID
+// are not encoded.
 type contentHeader struct {
 	headers       amqp.Table
 	persistent    bool
 	correlationID string
+	messageID     string
 
 	prefix        []byte
 	present       flags
@@ -264,6 +268,15 @@ func (d *decoder) contentHeader() contentHeader {
 		h.correlationID = d.shortString()
 	}
 	h.after = *d
+	if h.present.has(hasReplyTo) {
+		d.shortString()
+	}
+	if h.present.has(hasExpiration) {
+		d.shortString()
+	}
+	if h.present.has(hasMessageID) {
+		h.messageID = d.shortString()
+	}
 	return h
 }
 

@@ -136,3 +136,22 @@ func TestClosedConnectionFailsNoPublishToOtherDestinations(t *testing.T) {
 		assert.Empty(s.t, failures(errs[1:]))
 	})
 }
+
+func TestDeadQueueBlocksOnlyItsOwnChannel(t *testing.T) {
+	t.Parallel()
+	// With a short delay, the messages fall due while the channel of their level opens.
+	for _, delay := range []time.Duration{0, farRoundTrip} {
+		farAway(t, func(s farSite) {
+			s.slowDownOrders(never)
+			stuck := s.numbered(orders, 300, 0)
+			for i := range stuck {
+				stuck[i].Delay = delay
+			}
+			require.Len(s.t, failures(s.sendWithin(2*time.Second, stuck)), len(stuck))
+
+			others := s.numbered(mails, 2, 0)
+			others[1].Delay = time.Second
+			assert.Empty(s.t, failures(s.sendWithin(3*time.Second, others)), "behind messages with a delay of %v", delay)
+		})
+	}
+}

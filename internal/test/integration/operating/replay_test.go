@@ -198,6 +198,48 @@ func TestReplayFailedOfDeadLetters(t *testing.T) {
 	s.waitForDepth("limited", 1)
 }
 
+// The replay loses its connections just before it sends its first copy, or its first ack.
+func TestReplayCutBeforeACopyOrAnAck(t *testing.T) {
+	t.Parallel()
+	const messages, basicAck = 450, "\x00\x3c\x00\x50"
+	for name, c := range map[string]struct {
+		frame       string
+		least, most int // duplicates
+	}{
+		"copy": {ladder.HeaderDestination, 0, 0},
+		"ack":  {basicAck, 1, 200},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSmallSite(t)
+			s.fail(messages)
+			operator, proxy := s.through()
+			stalled := proxy.StallAt(c.frame)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			ended := make(chan error, 1)
+			go func() {
+				_, err := operator.ReplayFailed(ctx, failedQueue, nil)
+				ended <- err
+			}()
+			fixture.Receive(t, stalled)
+			proxy.Refuse()
+			proxy.Cut()
+			cancel()
+			require.Error(t, fixture.Receive(t, ended))
+
+			require.True(t, testwait.Poll(testwait.Limit, func() bool { return s.depth(failedQueue) == messages }),
+				brokertest.LostOrEarly+"the failed queue has not got all its messages back")
+			result, err := s.operator.ReplayFailed(testwait.Context(t), failedQueue, nil)
+			require.NoError(t, err)
+			require.Equal(t, messages, result.Done)
+			duplicates := s.depth(boundQueue) - messages
+			assert.GreaterOrEqual(t, duplicates, c.least)
+			assert.LessOrEqual(t, duplicates, c.most)
+		})
+	}
+}
+
 // No message is lost, whatever is interrupted.
 func TestFaultReplayFailedInterrupted(t *testing.T) {
 	t.Parallel()
