@@ -50,7 +50,7 @@ var testsOfMishaps = []string{
 	// The broker is down, or refuses the password.
 	"TestStatusAndLogSayWhyConnectingFails",
 	// The broker has restarted.
-	"TestFaultInspectAfterARestart TestLogNamesTheNodeButNoPassword",
+	"TestFaultLongInspectAfterARestart TestLogNamesTheNodeButNoPassword",
 	// One node of a cluster is down.
 	"TestFaultLongInspectACluster TestADeadNodeIsPrintedOnce",
 	// The broker lacks memory or disk space.

@@ -263,8 +263,9 @@ func TestChecksAreQuietAndNoticeADeletedEntryQueue(t *testing.T) {
 	}
 }
 
-// TestFaultManyIdleConsumers has a classic ladder, because 500 entry queues take long to declare.
-func TestFaultManyIdleConsumers(t *testing.T) {
+// TestFaultLongManyIdleConsumers has a classic ladder, because 500 entry queues take long to
+// declare.
+func TestFaultLongManyIdleConsumers(t *testing.T) {
 	t.Parallel()
 	const consumers, callsASecond = 500, 50
 	l, url := fixture.MustLadder(t, ladder.Config{Levels: 2, QueueType: ladder.Classic}), brokertest.VHost(t)

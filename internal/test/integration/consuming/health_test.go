@@ -35,9 +35,9 @@ func TestConsumerHealthy(t *testing.T) {
 	require.ErrorContains(t, c.Healthy(), "is stopped")
 }
 
-// TestFaultConsumerInAMemoryAlarm has handlers fail while the broker accepts no publishes. It does
-// not run in parallel with tests that would notice the alarm.
-func TestFaultConsumerInAMemoryAlarm(t *testing.T) {
+// TestFaultLongConsumerInAMemoryAlarm has handlers fail while the broker accepts no publishes. It
+// does not run in parallel with tests that would notice the alarm.
+func TestFaultLongConsumerInAMemoryAlarm(t *testing.T) {
 	const messages = 40
 	broker := brokertest.Controlled(t)
 	l, url := fixture.FaultLadder(t), broker.VHost(t)

@@ -152,9 +152,9 @@ func TestSingleActiveConsumerHasTheWholeRate(t *testing.T) {
 	}
 }
 
-// TestFaultSingleActiveConsumersAtASlowRate has replicas that subscribe for each message, and
+// TestFaultLongSingleActiveConsumersAtASlowRate has replicas that subscribe for each message, and
 // handlers that take longer than the time between two turns.
-func TestFaultSingleActiveConsumersAtASlowRate(t *testing.T) {
+func TestFaultLongSingleActiveConsumersAtASlowRate(t *testing.T) {
 	t.Parallel()
 	for name, arguments := range map[string]amqp.Table{"quorum": strict(singleActive), "classic": {singleActive: true}} {
 		t.Run(name, func(t *testing.T) {

@@ -85,9 +85,9 @@ func TestFullFailedQueue(t *testing.T) {
 	}
 }
 
-// TestFaultMessagesThatFitNowhere has messages that became too large for the broker while they were
-// in their queue. The consumer can hold two more than there are.
-func TestFaultMessagesThatFitNowhere(t *testing.T) {
+// TestFaultLongMessagesThatFitNowhere has messages that became too large for the broker while they
+// were in their queue. The consumer can hold two more than there are.
+func TestFaultLongMessagesThatFitNowhere(t *testing.T) {
 	const good = 10
 	broker := brokertest.Controlled(t)
 	l, url := fixture.Small(t), broker.VHost(t)

@@ -15,9 +15,9 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// TestFaultFederationPolicy needs a private broker, because only the plugin makes RabbitMQ accept
-// such a policy.
-func TestFaultFederationPolicy(t *testing.T) {
+// TestFaultLongFederationPolicy needs a private broker, because only the plugin makes RabbitMQ
+// accept such a policy.
+func TestFaultLongFederationPolicy(t *testing.T) {
 	broker := brokertest.Private(t)
 	// Newer versions split the plugin into several.
 	_, err := broker.Ctl(fixture.Unhurried(t), "eval", `ok = rabbit:start_apps([A || A <- [rabbitmq_federation_common,

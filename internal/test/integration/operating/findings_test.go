@@ -380,7 +380,7 @@ func TestFaultInspectAQueueWithoutALeader(t *testing.T) {
 
 // Nothing shows how long the broker was down, so each start is a finding for a day, or until all
 // messages are newer.
-func TestFaultInspectAfterARestart(t *testing.T) {
+func TestFaultLongInspectAfterARestart(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Private(t) // it has just started
 	s := newSite(t, broker, ladder.Config{Levels: 16})

@@ -80,9 +80,9 @@ func TestFaultUnreadableInSmallFrames(t *testing.T) {
 	assert.Equal(t, long, d.AppId)
 }
 
-// TestFaultLargestHeadersInSmallFrames publishes the largest headers that the publisher accepts.
-// amqp091-go must be able to read them after all hops, and little more.
-func TestFaultLargestHeadersInSmallFrames(t *testing.T) {
+// TestFaultLongLargestHeadersInSmallFrames publishes the largest headers that the publisher
+// accepts. amqp091-go must be able to read them after all hops, and little more.
+func TestFaultLongLargestHeadersInSmallFrames(t *testing.T) {
 	broker := brokertest.Controlled(t)
 	frame := smallFrames(t, broker)
 	for queueType, reserved := range map[ladder.QueueType]int{ladder.Classic: 300, ladder.Quorum: 900} {

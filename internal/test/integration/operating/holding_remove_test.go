@@ -141,7 +141,7 @@ func TestFaultRemoveNoticesABrokenFence(t *testing.T) {
 	s.awaitHoldingKey("#")
 }
 
-func TestFaultRemoveHoldingQueuesBesideAnIdleConsumer(t *testing.T) {
+func TestFaultLongRemoveHoldingQueuesBesideAnIdleConsumer(t *testing.T) {
 	t.Parallel()
 	s := deployedWithHolding(t, fixture.Slow())
 	connection := fixture.Patient(s.url)

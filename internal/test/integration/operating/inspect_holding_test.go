@@ -147,7 +147,7 @@ func TestInspectChecksHoldingObjects(t *testing.T) {
 	s.finds(ops.HoldingConsumed, prefixed(s, "queue PREFIX.hold-5"))
 }
 
-func TestFaultInspectHoldingQueuesThatStandStill(t *testing.T) {
+func TestFaultLongInspectHoldingQueuesThatStandStill(t *testing.T) {
 	t.Parallel()
 	s := siteWithIdleHolding(t, brokertest.Controlled(t))
 	queues := s.ladder.HoldingQueues()

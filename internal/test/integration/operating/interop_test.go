@@ -307,7 +307,7 @@ func theirs(s *site, id string, delay time.Duration) (exchange, key string, msg 
 
 // Messages of other programs move into a ladder of this library with a much smaller unit. None is
 // lost, and none is early according to its own headers.
-func TestFaultMoveFromForeignLadders(t *testing.T) {
+func TestFaultLongMoveFromForeignLadders(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.For(t).Broker
 	for name, config := range foreign {

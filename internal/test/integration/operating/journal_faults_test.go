@@ -24,7 +24,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-func TestFaultJournalListsWhatReallyWaits(t *testing.T) {
+func TestFaultLongJournalListsWhatReallyWaits(t *testing.T) {
 	t.Parallel()
 	for name, use := range map[string]func(testing.TB, string){"levels": brokertest.UseLevels, "holding queues": brokertest.UseHolding} {
 		t.Run(name, func(t *testing.T) {

@@ -155,7 +155,7 @@ func withAnotherReader(t *testing.T, queueType ladder.QueueType) (s *site, reade
 }
 
 // Only the statistics show the reader of a classic queue, and they lag when the move begins.
-func TestFaultMoveBesideAnotherReader(t *testing.T) {
+func TestFaultLongMoveBesideAnotherReader(t *testing.T) {
 	t.Parallel()
 	other := ladder.Config{Levels: 1, Unit: time.Hour, QueueType: ladder.Classic}
 	t.Run("keeps its message", func(t *testing.T) {

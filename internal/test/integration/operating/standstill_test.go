@@ -107,7 +107,7 @@ func TestFaultLongInspectAStandstill(t *testing.T) {
 
 // A queue rejects messages that another one has confirmed, and is then deleted. The broker retries
 // every two seconds, many times during an inspection, but releases nothing without a spare queue.
-func TestFaultSpareQueueReleasesStuckMessages(t *testing.T) {
+func TestFaultLongSpareQueueReleasesStuckMessages(t *testing.T) {
 	t.Parallel()
 	const sent, prefetch = 40, 32
 	// stick returns the remedy of the finding. send must reach the queues inbox and gone.
