@@ -1,3 +1,5 @@
+//go:build !race
+
 package gate
 
 import (
@@ -10,7 +12,8 @@ import (
 )
 
 // A model is a queue, a ladder and replicas of a consumer with keys, in one goroutine on a virtual
-// clock.
+// clock. The race detector would make it many times slower, so the files that use it are left out
+// there. The simulation runs the scheduler with real goroutines.
 type model struct {
 	replicas              []*replica
 	concurrency, prefetch int // of each replica
