@@ -160,7 +160,6 @@ type attempt struct {
 	deadline      *atomic.Pointer[time.Time] // of the caller's context
 	grantedAt     time.Time
 	alone         bool            // no other attempt may be in flight beside this one
-	number        int64           // the position in the write order
 	waiter        *list.Element   // in window.waiting
 	slotGranted   chan struct{}   // closed when the attempt gets a slot
 	prevWriteDone <-chan struct{} // writeDone of the previous attempt, or nil

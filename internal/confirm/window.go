@@ -15,8 +15,11 @@ const (
 	maxInFlight = 200
 	// A channel that serves several queues can always have baseWindow unconfirmed messages. Once that
 	// many wait for one queue, RabbitMQ counts the messages for its other queues towards the 400 too.
-	// So beyond baseWindow, the channel stays within maxInFlight of its oldest unconfirmed message.
+	// It keeps counting until the channel has caught up, that is, has fewer unconfirmed messages.
 	baseWindow = 32
+	// Such a channel therefore waits to catch up after catchUpAfter messages. That is half of the
+	// 400, because RabbitMQ lowers its count only in steps of 200.
+	catchUpAfter = 200
 	// Such a channel also exceeds baseWindow only while the connection's unconfirmed bodies fit into
 	// wideWindowBytes, because on a narrow line all other messages would wait behind them.
 	wideWindowBytes = 512 << 10
@@ -34,7 +37,7 @@ type window struct {
 	inFlight      []*attempt      // attempts with a slot, the oldest first
 	waiting       list.List       // attempts without a slot, the oldest first
 	lastWriteDone <-chan struct{} // writeDone of the newest attempt that got a slot
-	granted       int64           // how many attempts have got a slot
+	sinceCaughtUp int             // slots granted since fewer than baseWindow were taken
 	confirmTime   time.Duration   // from a slot to its confirm; it rises at once, and falls within a round trip
 	wideUntil     time.Time       // ahead of the clock while about 50 prompt confirms a second arrive
 	draining      bool            // no attempt gets a slot any more
@@ -85,8 +88,12 @@ func (w *window) grant(now time.Time) {
 		}
 		w.waiting.Remove(a.waiter)
 		a.channel.windowBytes.Add(a.size)
+		if len(w.inFlight) < baseWindow {
+			w.sinceCaughtUp = 0
+		}
+		w.sinceCaughtUp++
 		w.inFlight = append(w.inFlight, a)
-		a.grantedAt, a.number, w.granted = now, w.granted, w.granted+1
+		a.grantedAt = now
 		a.prevWriteDone, w.lastWriteDone = w.lastWriteDone, a.writeDone
 		close(a.slotGranted)
 	}
@@ -123,7 +130,7 @@ func (w *window) admits(a *attempt, now time.Time) bool {
 	// A slow queue gains nothing from more slots. Its neighbours would have to keep its pace, and
 	// other publishers would wait so long behind its messages that they would take it for dead.
 	quick := now.Before(w.wideUntil)
-	fits := w.granted-w.inFlight[0].number < maxInFlight && a.channel.windowBytes.Load()+a.size <= wideWindowBytes
+	fits := w.sinceCaughtUp < catchUpAfter && a.channel.windowBytes.Load()+a.size <= wideWindowBytes
 	return n < baseWindow || (!shared && n < maxInFlight) || (quick && fits)
 }
 

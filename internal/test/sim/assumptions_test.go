@@ -40,6 +40,7 @@ var assumptions = []struct{ behaviour, test string }{
 	{"the default exchange returns a message for a deleted queue", "TestFailedQueueIsDeclaredAgain"},
 	{"a full queue nacks a message, and does not store it", "TestPublishNacked"},
 	{"a queue that does not answer holds up no confirm of another queue", "TestDeadNeighbourDoesNotStopTheConnection"},
+	{"a channel that runs out of credit stops its whole connection", "TestBrokerStopsReadingWhenAChannelHasNoCredit"},
 	{"a refused message closes its channel", "TestForbiddenDestinationAmongOthers"},
 	{"a message can make the broker close the connection", "TestFaultInternalErrorAfterRouting"},
 	{"confirmed persistent messages survive a restart", "TestFaultBrokerKilled"},

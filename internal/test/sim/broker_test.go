@@ -156,6 +156,8 @@ func (b *broker) declareQueue(name string, arguments amqp.Table) {
 // accept stores a message after storeTime and confirmDelay. Until then, it is lost with its channel.
 func (b *broker) accept(p publish) {
 	b.history.addf("%s is published to %q with key %s by %v", p.body, p.exchange, p.key, p.channel)
+	p.channel.credit.used++
+	p.channel.credit.renew()
 	b.unstored = append(b.unstored, p)
 	b.after(b.diskBusy.add(b.storeTime)+b.confirmDelay, func() {
 		oldest := b.unstored[0] // timers of the same instant fire in any order
@@ -194,7 +196,7 @@ func (b *broker) store(p publish) (outcome string) {
 		return "stored, but its connection is cut before the confirm"
 	}
 	if q := targets[0]; q.confirmGap > 0 {
-		b.after(q.confirming.add(q.confirmGap), func() { p.answer(basicAck) })
+		b.confirmSlowly(p, q)
 		return "stored, and waits for its confirm"
 	}
 	p.answer(basicAck)

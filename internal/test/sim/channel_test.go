@@ -34,6 +34,7 @@ type channel struct {
 	unacked     []*delivery
 
 	confirming bool
+	credit     credit
 	published  uint64  // the number of publishes so far
 	incoming   publish // waits for its header or body
 }

@@ -29,6 +29,7 @@ type connection struct {
 	node     string // the host that was dialed
 	socket   net.Conn
 	channels map[uint16]*channel
+	unread   []frame // wait for credit, the oldest first
 	delayed  []frame // wait for broker.roundTrip, the oldest first
 	unsent   []byte
 	expired  bool       // the login may no longer publish or bind
@@ -76,9 +77,8 @@ func (c *connection) read() {
 		var busy time.Duration
 		b.update(func() {
 			before := b.load.commands
-			if !c.closed {
-				c.channel(f.channel).receive(f)
-			}
+			c.unread = append(c.unread, f)
+			c.readOn()
 			if work := time.Duration(b.load.commands-before) * b.commandTime; work > 0 {
 				busy = b.storeBusy.add(work)
 			}

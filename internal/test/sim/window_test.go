@@ -15,12 +15,16 @@ import (
 
 func TestMessagesWithoutADelayGetTheWholeWindow(t *testing.T) {
 	t.Parallel()
-	for size, window := range map[int]int{256: 200, 8 << 10: 64, 20_000: 32} {
+	for _, c := range []struct{ size, window, roundTrips int }{
+		{256, 200, 10},
+		{8 << 10, 64, 11},
+		{20_000, 32, 10},
+	} {
 		farAway(t, func(s farSite) {
 			began := time.Now()
-			require.NoError(s.t, s.PublishBatch(s.t.Context(), s.numbered(orders, 32+9*window, size)))
-			assert.Equal(s.t, 10*farRoundTrip, time.Since(began), "bodies of %d bytes", size)
-			assert.Equal(s.t, 32+9*window, s.requireInOrder(orders))
+			require.NoError(s.t, s.PublishBatch(s.t.Context(), s.numbered(orders, 32+9*c.window, c.size)))
+			assert.Equal(s.t, c.roundTrips, int(time.Since(began)/farRoundTrip), "bodies of %d bytes", c.size)
+			assert.Equal(s.t, 32+9*c.window, s.requireInOrder(orders))
 		})
 	}
 }
@@ -39,7 +43,7 @@ func TestChannelsShareTheLimitOnUnconfirmedBytes(t *testing.T) {
 // RabbitMQ would stop reading the connection if the neighbour went on.
 func TestWindowStaysNearTheMessagesOfADeadQueue(t *testing.T) {
 	t.Parallel()
-	for stuck, passing := range map[int]int{5: 500, 31: 500, 32: 168, 150: 50, 300: 0} {
+	for stuck, passing := range map[int]int{5: 500, 31: 500, 32: 199, 150: 81, 300: 0} {
 		farAway(t, func(s farSite) {
 			s.broker.update(func() { s.broker.roundTrip = time.Millisecond })
 			s.widen(orders)
@@ -47,6 +51,26 @@ func TestWindowStaysNearTheMessagesOfADeadQueue(t *testing.T) {
 			s.sendWithin(time.Millisecond, s.numbered(orders, stuck, 0))
 			s.sendWithin(time.Second, s.numbered(neighbour, 500, 0))
 			assert.Equal(s.t, passing, s.requireInOrder(neighbour), "behind %d messages", stuck)
+			assert.Empty(s.t, failures(s.sendWithin(time.Second, s.numbered(mails, 1, 0))), "beside %d messages", stuck)
+		})
+	}
+}
+
+// Whether the channel would run out of credit depends on how far the batch has come.
+func TestQueueThatStallsDuringABatchBlocksNoOtherChannel(t *testing.T) {
+	t.Parallel()
+	for stallAfter := 50 * time.Millisecond; stallAfter < time.Second/2; stallAfter += 50 * time.Millisecond {
+		farAway(t, func(s farSite) {
+			s.broker.update(func() { s.broker.roundTrip = time.Millisecond })
+			s.slowDownOrders(time.Millisecond)
+			go s.sendWithin(4*time.Second, s.numbered(orders, 1000, 0))
+			time.Sleep(stallAfter)
+			s.slowDownOrders(never)
+			time.Sleep(time.Second)
+
+			others := s.numbered(mails, 2, 0)
+			others[1].Delay = time.Second
+			assert.Empty(s.t, failures(s.sendWithin(2*time.Second, others)), "a stall after %v", stallAfter)
 		})
 	}
 }

@@ -240,3 +240,37 @@ func TestDeadNeighbourDoesNotStopTheConnection(t *testing.T) {
 	require.NoError(t, <-sent)
 	requireUnharmed(t, others)
 }
+
+// This test uses amqp091-go alone, and shows the limit that the publisher's windows stay below.
+func TestBrokerStopsReadingWhenAChannelHasNoCredit(t *testing.T) {
+	t.Parallel()
+	const dead, credit = "dead", 400
+	broker := brokertest.Controlled(t)
+	url := broker.VHost(t)
+	conn := fixture.OpenConnection(t, url)
+	busy, other := fixture.ChannelOn(t, conn), fixture.ChannelOn(t, conn)
+	_, err := busy.QueueDeclare(dead, true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
+	require.NoError(t, err)
+	require.NoError(t, busy.Confirm(false))
+	publish := func() *amqp.DeferredConfirmation {
+		confirm, err := busy.PublishWithDeferredConfirm("", dead, false, false, amqp.Publishing{})
+		require.NoError(t, err)
+		return confirm
+	}
+	answers := make(chan error, 1)
+	callOnOtherChannel := func() { answers <- other.Qos(0, 0, false) }
+
+	fixture.Receive(t, publish().Done()) // the first message registers the channel with the queue
+	resume := suspendQueue(t, broker, url, dead)
+	for range credit - 2 {
+		publish()
+	}
+	go callOnOtherChannel()
+	require.NoError(t, fixture.Receive(t, answers), "one credit is left")
+
+	publish()
+	go callOnOtherChannel()
+	assert.Never(t, func() bool { return len(answers) > 0 }, time.Second, 10*time.Millisecond)
+	resume()
+	require.NoError(t, fixture.Receive(t, answers))
+}
