@@ -46,6 +46,9 @@ type channelKey struct {
 	isolated bool
 }
 
+// isShared reports whether the channel serves a group of destinations or of exchanges.
+func (k channelKey) isShared() bool { return k.group > 0 || k.overflow > 0 }
+
 // quarantineKey selects the channel for messages that may have made the broker close a connection.
 var quarantineKey = channelKey{isolated: true}
 
@@ -183,7 +186,7 @@ type attempt struct {
 func (a *attempt) run(ctx context.Context) {
 	pc := a.channel
 	defer func() {
-		pc.window.release(a, time.Now())
+		pc.window.release(a)
 		close(a.done)
 	}()
 	if a.size >= largeBody {

@@ -2,6 +2,7 @@ package confirm
 
 import (
 	"container/list"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,15 +14,18 @@ const (
 	// once RabbitMQ has read that many for a queue that does not answer, it stops reading from the
 	// whole connection.
 	maxInFlight = 200
-	// A channel that serves several queues can always have baseWindow unconfirmed messages. Once that
-	// many wait for one queue, RabbitMQ counts the messages for its other queues towards the 400 too.
+	// A shared channel, which serves several queues, always has baseWindow slots. Once that many
+	// messages wait for one queue, RabbitMQ counts those for its other queues towards the 400 too.
 	// It keeps counting until the channel has caught up, that is, has fewer unconfirmed messages.
 	baseWindow = 32
-	// Such a channel therefore waits to catch up after catchUpAfter messages. That is half of the
+	// A shared channel therefore waits to catch up after catchUpAfter messages. That is half of the
 	// 400, because RabbitMQ lowers its count only in steps of 200.
 	catchUpAfter = 200
-	// Such a channel also exceeds baseWindow only while the connection's unconfirmed bodies fit into
-	// wideWindowBytes, because on a narrow line all other messages would wait behind them.
+	// A shared channel has one extra slot for each confirm within about the last recentPeriod. On a
+	// narrow line or at a slow queue, the extra messages then delay others by only about that time.
+	recentPeriod = time.Second / 4
+	// Extra slots are granted only while the connection's unconfirmed bodies fit into
+	// wideWindowBytes, because large messages can follow the confirms of small ones.
 	wideWindowBytes = 512 << 10
 	// suspectWindow is how many suspects are tried together; see Message.suspect.
 	suspectWindow = 16
@@ -39,8 +43,8 @@ type window struct {
 	lastWriteDone <-chan struct{} // writeDone of the newest attempt that got a slot
 	sinceCaughtUp int             // slots granted since fewer than baseWindow were taken
 	confirmTime   time.Duration   // from a slot to its confirm; it rises at once, and falls within a round trip
-	wideUntil     time.Time       // ahead of the clock while about 50 prompt confirms a second arrive
-	draining      bool            // no attempt gets a slot any more
+	confirms      recentCount
+	draining      bool // no attempt gets a slot any more
 }
 
 // enqueue makes an attempt wait for a slot, which it may get at once.
@@ -62,15 +66,14 @@ func (w *window) cancelWait(a *attempt) bool {
 }
 
 // release frees the slot of an attempt.
-func (w *window) release(a *attempt, now time.Time) {
+func (w *window) release(a *attempt) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	now := time.Now() // under the lock, so that w.confirms gets its times in order
 	if took := now.Sub(a.grantedAt); a.outcome == confirmed {
 		w.confirmedAt.Store(now.UnixNano())
 		w.confirmTime = max(took, w.confirmTime-w.confirmTime/time.Duration(len(w.inFlight)))
-		// A prompt confirm earns 20 ms, and a slow one costs time. A channel at rest owes 333 ms.
-		credit := max(w.wideUntil.Sub(now), -time.Second/3) + (2*time.Second-took)/100
-		w.wideUntil = now.Add(min(credit, time.Second))
+		w.confirms.add(now)
 	}
 	i := slices.Index(w.inFlight, a)
 	w.inFlight = slices.Delete(w.inFlight, i, i+1)
@@ -123,15 +126,30 @@ func (w *window) oldest(matches func(*attempt) bool) *attempt {
 
 // admits reports whether an attempt may join those in flight.
 func (w *window) admits(a *attempt, now time.Time) bool {
-	n, shared := len(w.inFlight), w.key.group > 0 || w.key.overflow > 0
-	if n == 0 || w.key.isolated {
-		return n == 0 || (n < suspectWindow && !a.alone && !w.inFlight[0].alone)
+	taken := len(w.inFlight)
+	switch {
+	case taken == 0:
+		return true
+	case taken >= maxInFlight:
+		return false
+	case w.key.isolated:
+		return taken < suspectWindow && !a.alone && !w.inFlight[0].alone
+	case w.key.isShared():
+		return taken < baseWindow || w.hasExtraSlot(a, now)
+	default:
+		return true
 	}
-	// A slow queue gains nothing from more slots. Its neighbours would have to keep its pace, and
-	// other publishers would wait so long behind its messages that they would take it for dead.
-	quick := now.Before(w.wideUntil)
-	fits := w.sinceCaughtUp < catchUpAfter && a.channel.windowBytes.Load()+a.size <= wideWindowBytes
-	return n < baseWindow || (!shared && n < maxInFlight) || (quick && fits)
+}
+
+// hasExtraSlot reports whether a shared channel may exceed baseWindow for an attempt.
+func (w *window) hasExtraSlot(a *attempt, now time.Time) bool {
+	if w.sinceCaughtUp >= catchUpAfter {
+		return false
+	}
+	if a.channel.windowBytes.Load()+a.size > wideWindowBytes {
+		return false
+	}
+	return len(w.inFlight) < baseWindow+int(w.confirms.at(now))
 }
 
 // drain stops new attempts, and waits for the messages in flight or for the timeout.
@@ -143,4 +161,20 @@ func (w *window) drain(timeout <-chan struct{}) {
 	for _, a := range inFlight {
 		awaitClosed(a.done, timeout)
 	}
+}
+
+// A recentCount estimates the number of events in the last recentPeriod, by exponential decay.
+type recentCount struct {
+	count     float64
+	countedAt time.Time
+}
+
+func (c *recentCount) add(now time.Time) {
+	c.count = c.at(now) + 1
+	c.countedAt = now
+}
+
+func (c *recentCount) at(now time.Time) float64 {
+	age := now.Sub(c.countedAt)
+	return c.count * math.Exp(-age.Seconds()/recentPeriod.Seconds())
 }

@@ -66,9 +66,55 @@ func TestOverloadFailsOnlyTheExcessOfBatchesWithoutADeadline(t *testing.T) {
 	})
 }
 
+// narrowLineRate is in messages a second. A window of 200 would last longer than a second.
+const narrowLineRate = 135
+
+func onNarrowLine(t *testing.T, test func(farSite)) {
+	t.Helper()
+	farAway(t, func(s farSite) {
+		s.broker.update(func() {
+			s.broker.roundTrip = 2 * time.Millisecond
+			s.broker.storeTime = time.Second / narrowLineRate
+		})
+		test(s)
+	})
+}
+
+func TestBatchOnANarrowLineFailsNoOtherPublish(t *testing.T) {
+	t.Parallel()
+	onNarrowLine(t, func(s farSite) {
+		go s.sendWithin(time.Minute, s.numbered(orders, 10*narrowLineRate, 0))
+		for range 20 {
+			time.Sleep(100 * time.Millisecond)
+			require.NoError(s.t, s.sendWithin(time.Second, s.numbered(mails, 1, 0))[0])
+		}
+	})
+}
+
+func TestOverloadOfANarrowLineFailsOnlyTheExcess(t *testing.T) {
+	t.Parallel()
+	onNarrowLine(t, func(s farSite) {
+		const carried = 10 * narrowLineRate
+		message := s.numbered(orders, 1, 0)
+		var calls sync.WaitGroup
+		var succeeded atomic.Int64
+		for range 2 * carried {
+			calls.Go(func() {
+				if s.sendWithin(time.Second, message)[0] == nil {
+					succeeded.Add(1)
+				}
+			})
+			time.Sleep(time.Second / narrowLineRate / 2)
+		}
+		calls.Wait()
+		assert.Greater(s.t, float64(succeeded.Load())/carried, 0.95)
+	})
+}
+
 func TestBatchKeepsItsOrderUnderOverload(t *testing.T) {
 	t.Parallel()
 	farAway(t, func(s farSite) {
+		s.widen(neighbour)
 		go s.sendWithin(2*time.Second, s.numbered(neighbour, 3000, 0))
 		message := s.numbered(orders, 1, 0)
 		offer(1, func() error { return s.sendWithin(time.Second, message)[0] })

@@ -99,9 +99,12 @@ func (s farSite) requireInOrder(queue string) int {
 
 // widen sends enough quick messages to open the whole window of a destination, and drops them.
 func (s farSite) widen(destinations ...string) {
+	usual := s.broker.roundTrip
+	s.broker.update(func() { s.broker.roundTrip = time.Millisecond })
+	defer s.broker.update(func() { s.broker.roundTrip = usual })
 	var messages []ladder.Message
 	for _, name := range destinations {
-		messages = append(messages, s.numbered(name, 100, 0)...)
+		messages = append(messages, s.numbered(name, 250, 0)...)
 	}
 	require.NoError(s.t, s.PublishBatch(s.t.Context(), messages))
 	for _, name := range destinations {

@@ -15,18 +15,39 @@ import (
 
 func TestMessagesWithoutADelayGetTheWholeWindow(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct{ size, window, roundTrips int }{
-		{256, 200, 10},
-		{8 << 10, 64, 11},
-		{20_000, 32, 10},
+	for _, c := range []struct {
+		roundTrip                   time.Duration
+		size, window, maxRoundTrips int
+	}{
+		{20 * time.Millisecond, 256, 200, 12},
+		{farRoundTrip, 256, 200, 20},
+		{farRoundTrip, 8 << 10, 64, 11},
+		{farRoundTrip, 20_000, 32, 10},
 	} {
 		farAway(t, func(s farSite) {
+			s.broker.update(func() { s.broker.roundTrip = c.roundTrip })
 			began := time.Now()
 			require.NoError(s.t, s.PublishBatch(s.t.Context(), s.numbered(orders, 32+9*c.window, c.size)))
-			assert.Equal(s.t, c.roundTrips, int(time.Since(began)/farRoundTrip), "bodies of %d bytes", c.size)
+			roundTrips := int(time.Since(began) / c.roundTrip)
+			assert.GreaterOrEqual(s.t, roundTrips, 10, "%+v", c)
+			assert.LessOrEqual(s.t, roundTrips, c.maxRoundTrips, "%+v", c)
 			assert.Equal(s.t, 32+9*c.window, s.requireInOrder(orders))
 		})
 	}
+}
+
+func TestLevelHasItsWholeWindowFromTheStart(t *testing.T) {
+	t.Parallel()
+	farAway(t, func(s farSite) {
+		messages := s.numbered(orders, 2000, 0)
+		for i := range messages {
+			messages[i].Delay = 2 * time.Minute
+		}
+		require.NoError(s.t, s.PublishBatch(s.t.Context(), messages[:1])) // opens the channel
+		began := time.Now()
+		require.NoError(s.t, s.PublishBatch(s.t.Context(), messages))
+		assert.Equal(s.t, 10*farRoundTrip, time.Since(began))
+	})
 }
 
 func TestChannelsShareTheLimitOnUnconfirmedBytes(t *testing.T) {
