@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/consume"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
@@ -105,6 +106,27 @@ func TestRunReportsAPortInUse(t *testing.T) {
 	err = ladder.Run(testwait.Context(t), ladder.Server(server))
 	require.ErrorIs(t, err, syscall.EADDRINUSE)
 	assert.ErrorContains(t, err, "web server at")
+}
+
+// After a signal, a web server's return can end an errgroup's context with a cause of its own.
+func TestCauseAfterASignalUsesNoAttempt(t *testing.T) { //nolint:paralleltest // the signal would stop each Run
+	self, err := os.FindProcess(os.Getpid())
+	require.NoError(t, err)
+	for _, signalled := range []bool{false, true} {
+		ctx, cancel := context.WithCancelCause(testwait.Context(t))
+		require.NoError(t, ladder.Run(ctx, ladder.Task(func(running context.Context) error {
+			if signalled {
+				assert.NoError(t, self.Signal(syscall.SIGTERM))
+				<-running.Done()
+			}
+			cancel(http.ErrServerClosed)
+			const redelivered = true
+			lifetimes := consume.Lifetimes{Running: running, Handling: t.Context()}
+			assert.Equal(t, signalled, lifetimes.Interrupted(http.ErrServerClosed, redelivered))
+			assert.False(t, lifetimes.Interrupted(assert.AnError, redelivered))
+			return nil
+		})))
+	}
 }
 
 const serviceVariable = "LADDER_TEST_SERVICE"
