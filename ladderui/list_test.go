@@ -20,6 +20,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/journal"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testmemory"
 	"github.com/rabbitladder/ladder/ladderui"
 )
 
@@ -121,14 +122,14 @@ func TestAGroupThatAnotherReaderHasIsNotEmpty(t *testing.T) {
 	assert.Contains(t, text, "the list would be incomplete")
 }
 
-func TestFaultLongPagesKeepNoBodies(t *testing.T) { // no t.Parallel: it measures the heap
+func TestFaultLongPagesKeepNoBodies(t *testing.T) { // no t.Parallel: it measures memory
 	s := newSite(t, nil)
 	body := []byte(strings.Repeat("a", 1<<20))
 	s.store(queue, 150, func(_ int, m *amqp.Publishing) { m.Body = body })
 	defer debug.SetGCPercent(debug.SetGCPercent(20))
 	runtime.GC()
-	for path, most := range map[string]uint64{"": 56 << 20, "messages?queue=mailer.failed": 100 << 20} {
-		var peak uint64
+	for path, most := range map[string]int{"": 56 << 20, "messages?queue=mailer.failed": 100 << 20} {
+		var peak int
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -140,10 +141,7 @@ func TestFaultLongPagesKeepNoBodies(t *testing.T) { // no t.Parallel: it measure
 			case <-done:
 				running = false
 			case <-time.After(10 * time.Millisecond):
-				var stats runtime.MemStats
-				runtime.GC()
-				runtime.ReadMemStats(&stats)
-				peak = max(peak, stats.HeapAlloc)
+				peak = max(peak, testmemory.Live())
 			}
 		}
 		t.Logf("%q: %d MiB", path, peak>>20)

@@ -1,7 +1,6 @@
 package operating_test
 
 import (
-	"runtime"
 	"slices"
 	"strconv"
 	"testing"
@@ -12,18 +11,12 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testmemory"
 	"github.com/rabbitladder/ladder/ops"
 )
 
-func liveBytes() int64 {
-	runtime.GC()
-	var stats runtime.MemStats
-	runtime.ReadMemStats(&stats)
-	return int64(stats.HeapAlloc)
-}
-
 // The small messages make the reader ask for many at once.
-func TestFaultLargeMessagesAfterSmallOnes(t *testing.T) { // no t.Parallel: it measures the heap
+func TestFaultLargeMessagesAfterSmallOnes(t *testing.T) { // no t.Parallel: it measures memory
 	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	var want []string
 	s.do(func(ch *amqp.Channel) error {
@@ -35,16 +28,16 @@ func TestFaultLargeMessagesAfterSmallOnes(t *testing.T) { // no t.Parallel: it m
 		s.waitForDepth(s.ladder.ParkingQueue(), len(want))
 		return nil
 	})
-	before := liveBytes()
+	before := testmemory.Live()
 	for _, drop := range []bool{false, true} {
 		var seen []string
-		var peak int64
+		var peak int
 		_, err := s.operator.DropParked(fixture.Unhurried(t), "test", func(p ops.Parked) bool {
-			seen, peak = append(seen, p.MessageID), max(peak, liveBytes()-before)
+			seen, peak = append(seen, p.MessageID), max(peak, testmemory.Live()-before)
 			return drop
 		})
 		require.NoError(t, err)
 		assert.Equal(t, want, seen)
-		assert.Less(t, peak, int64(48<<20))
+		assert.Less(t, peak, 48<<20)
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testmemory"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
@@ -70,7 +71,7 @@ func TestFaultSoak(t *testing.T) {
 	cut := time.NewTimer(time.Second)
 	sample := time.NewTicker(max(*soak/30, time.Second))
 	defer sample.Stop()
-	var goroutines, heaps []int
+	var goroutines, memory []int
 	for n, running := 0, true; running && n < most; {
 		select {
 		case <-tick.C:
@@ -81,11 +82,10 @@ func TestFaultSoak(t *testing.T) {
 			cuts.Add(1)
 			cut.Reset(time.Second + rand.N(4*time.Second))
 		case <-sample.C:
-			runtime.GC()
-			var m runtime.MemStats
-			runtime.ReadMemStats(&m)
-			goroutines, heaps = append(goroutines, runtime.NumGoroutine()), append(heaps, int(m.HeapAlloc))
-			t.Logf("%7d published, %3d cuts, %3d goroutines, heap %5.1f MiB", published.Load(), cuts.Load(), runtime.NumGoroutine(), float64(m.HeapAlloc)/(1<<20))
+			live := testmemory.Live()
+			memory = append(memory, live)
+			goroutines = append(goroutines, runtime.NumGoroutine())
+			t.Logf("%7d published, %3d cuts, %3d goroutines, %5.1f MiB", published.Load(), cuts.Load(), runtime.NumGoroutine(), float64(live)/(1<<20))
 		case <-ending:
 			running = false
 		}
@@ -111,9 +111,9 @@ func TestFaultSoak(t *testing.T) {
 
 	// Compare the medians of the two halves. The goroutines vary by a quarter with the messages in
 	// flight, and are fewest during a reconnect. A leak of one at each cut would exceed that.
-	half := len(heaps) / 2
+	half := len(memory) / 2
 	require.Positive(t, half)
 	median := func(readings []int) int { return slices.Sorted(slices.Values(readings))[len(readings)/2] }
 	assert.LessOrEqual(t, median(goroutines[half:]), median(goroutines[:half])*5/4, "goroutines")
-	assert.LessOrEqual(t, median(heaps[half:]), median(heaps[:half])*11/10+1<<20, "heap")
+	assert.LessOrEqual(t, median(memory[half:]), median(memory[:half])*11/10+1<<20, "memory")
 }
