@@ -131,7 +131,11 @@ func (pc *publishChannel) send(ctx context.Context, m *Message) outcome {
 	if !isClosed(a.slotGranted) && pc.window.cancelWait(a) {
 		return unsent
 	}
-	a.body = bytes.Clone(m.Publishing.Body)
+	if !a.copyBody(ctx) {
+		a.claimed.Store(true)
+		go a.run(ctx) // writes nothing, but frees the slot and lets the next attempt write
+		return unsent
+	}
 	go a.run(ctx)
 	if !awaitClosed(a.done, ctx.Done()) && a.claimed.CompareAndSwap(false, true) {
 		return unsent
@@ -178,6 +182,21 @@ type attempt struct {
 	routingKey string        // from Path.Stamp
 	writtenAt  time.Time
 	outcome
+}
+
+// maxEarlyCopy is the largest body that is copied before its turn to be written, which is faster.
+const maxEarlyCopy = 4 << 10
+
+// copyBody must run in the goroutine of Send, whose caller may change the body afterwards. A larger
+// body first waits for the previous write, or a whole window of copies would gather in memory.
+// copyBody returns false if ctx ends during that wait.
+func (a *attempt) copyBody(ctx context.Context) bool {
+	mustWait := a.size > maxEarlyCopy && a.prevWriteDone != nil
+	if mustWait && !awaitClosed(a.prevWriteDone, ctx.Done()) {
+		return false
+	}
+	a.body = bytes.Clone(a.message.Publishing.Body)
+	return true
 }
 
 // run writes the message and waits for the confirm, even after the caller has given up. The slot
