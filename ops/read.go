@@ -156,9 +156,9 @@ func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery)
 			r.Keep(raw)
 			result.Read++
 			raw.Acknowledger = nil
-			// Limit the bytes received while f runs. The prefetch count is based on the sizes seen
-			// so far, but the next messages can be far larger.
-			lift := r.Session.Throttle(reader.MaxBatchBytes / 2)
+			// If more than one message arrived during each call of f, all prefetched messages would
+			// gather in memory. The socket's buffer reads ahead meanwhile.
+			lift := r.Session.Throttle(0)
 			more = f(raw)
 			lift()
 		}

@@ -72,7 +72,7 @@ func (l *Level) get(ctx context.Context, f func([]amqp.Delivery) error) (found b
 	return true, f([]amqp.Delivery{raw})
 }
 
-func windowFor(bodySize int) int { return min(MaxBatchBytes/(bodySize+1), maxWindow) }
+func windowFor(bodySize int) int { return min(maxBatchBytes/(bodySize+1), maxWindow) }
 
 func (l *Level) consume(ctx context.Context, n int, f func([]amqp.Delivery) error) (failure error) {
 	tag := "ladder-" + rand.Text()
@@ -95,7 +95,7 @@ func (l *Level) consume(ctx context.Context, n int, f func([]amqp.Delivery) erro
 	total := 0
 	for more := true; more; {
 		var batch []amqp.Delivery
-		for end := total + MaxBatchBytes; more && total < end; {
+		for end := total + maxBatchBytes; more && total < end; {
 			if err := l.Session.Call(ctx, func() error {
 				var raw amqp.Delivery
 				if raw, more = <-deliveries; !more {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strconv"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
@@ -40,4 +41,28 @@ func TestFaultLargeMessagesAfterSmallOnes(t *testing.T) { // no t.Parallel: it m
 		assert.Equal(t, want, seen)
 		assert.Less(t, peak, 48<<20)
 	}
+}
+
+func TestFaultSlowScanGathersNoMessages(t *testing.T) { // no t.Parallel: it measures memory
+	const messages = 120
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
+	s.do(func(ch *amqp.Channel) error {
+		for i := range messages {
+			m := amqp.Publishing{MessageId: strconv.Itoa(i), Body: make([]byte, 1<<20)}
+			require.NoError(t, ch.PublishWithContext(t.Context(), "", s.ladder.ParkingQueue(), false, false, m))
+		}
+		s.waitForDepth(s.ladder.ParkingQueue(), messages)
+		return nil
+	})
+	before := testmemory.Live()
+	var peak int
+	scan, err := s.operator.ScanParked(fixture.Unhurried(t), func(ops.Parked) bool {
+		time.Sleep(20 * time.Millisecond) // as an export into a slow pipe does
+		peak = max(peak, testmemory.Live()-before)
+		return true
+	})
+	require.NoError(t, err)
+	assert.Equal(t, messages, scan.Read)
+	t.Logf("%d MiB", peak>>20)
+	assert.Less(t, peak, 24<<20)
 }
