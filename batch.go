@@ -3,30 +3,64 @@ package ladder
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"sync"
 
 	"github.com/rabbitladder/ladder/internal/confirm"
+	"github.com/rabbitladder/ladder/internal/session"
 )
 
+// These limit the messages of a batch that are in flight. Each has a goroutine, and takes about 10 KB.
+const (
+	// maxBatchInFlight fills the windows of ten levels.
+	maxBatchInFlight = 2000
+	// maxMixedBatchInFlight applies to several destinations. It is higher, because a dead destination
+	// holds up the others once its messages have reached the limit.
+	maxMixedBatchInFlight = 10_000
+)
+
+// batchLimit returns how many of the messages may be in flight at a time.
+func (p *Publisher) batchLimit(messages []Message) int {
+	if p.config.Exchange != "" {
+		return maxBatchInFlight
+	}
+	for i := range messages {
+		if messages[i].Destination != messages[0].Destination {
+			return maxMixedBatchInFlight
+		}
+	}
+	return maxBatchInFlight
+}
+
 // sendAll sends n messages in order without waiting for each confirm, and returns an error or nil
-// for each. To bound memory, it builds each message only just before sending it.
-func (p *Publisher) sendAll(ctx context.Context, n int, build func(i int) *outgoing) []error {
+// for each. To bound memory, it has at most limit in flight, and builds each just before sending it.
+func (p *Publisher) sendAll(ctx context.Context, n, limit int, build func(i int) *outgoing) []error {
 	done, closed := p.beginCall()
 	defer done()
 	current := confirm.NewBatch(ctx, p.config.Timeout)
 	defer func() { current.Stop() }()
 	errs := make([]error, n)
-	room := make(chan struct{}, maxBatchInFlight)
+	room := make(chan struct{}, limit)
 	var sending sync.WaitGroup
 	begun := make(chan struct{}, 1)
+	var previous *outgoing
+	reachedLimit := false
 	for i := range n {
+		reachedLimit = reachedLimit || len(room) == limit
 		room <- struct{}{}
 		out := build(i)
-		out.Enqueued, out.validationErr = begun, cmp.Or(out.validationErr, closed)
-		if current.Err() != nil && ctx.Err() == nil && p.sender.HealthErr(p.builder.setup) == nil {
-			// Earlier messages timed out, but the connection works. Give the rest a new timeout.
+		out.Enqueued = begun
+		out.validationErr = cmp.Or(out.validationErr, closed)
+		timedOut := current.Err() != nil && ctx.Err() == nil
+		if timedOut && !out.hasRouteOf(previous) && p.sender.HealthErr(p.builder.setup) == nil {
+			// The connection works, and this message may go to a queue that answers.
 			current = confirm.NewBatch(ctx, p.config.Timeout)
 		}
+		if reachedLimit && current.Err() != nil {
+			out.validationErr = cmp.Or(out.validationErr, p.explainUnsent(current.Err()))
+		}
+		previous = out
 		b := current
 		sending.Go(func() { //nolint:contextcheck // b is derived from ctx
 			errs[i] = p.sendAndReport(b, out)
@@ -40,4 +74,19 @@ func (p *Publisher) sendAll(ctx context.Context, n int, build func(i int) *outgo
 	return errs
 }
 
-const maxBatchInFlight = 10_000
+// explainUnsent returns the error of a message whose batch has ended before the message's turn.
+func (p *Publisher) explainUnsent(ctxErr error) error {
+	reason := p.sender.HealthErr(p.builder.setup)
+	switch {
+	case reason == nil:
+		reason = confirm.ErrBacklog
+	case !errors.Is(reason, ErrBlocked):
+		reason = session.NotConnected(reason)
+	}
+	return fmt.Errorf("%w: %w", reason, ctxErr)
+}
+
+// hasRouteOf reports whether two messages of a batch are sure to be published to the same queues.
+func (out *outgoing) hasRouteOf(other *outgoing) bool {
+	return other != nil && out.Destination == other.Destination && out.notBefore.Equal(other.notBefore)
+}

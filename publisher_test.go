@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"net"
-	"runtime"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -17,6 +16,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/confirm"
+	"github.com/rabbitladder/ladder/internal/test/testmemory"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
@@ -158,21 +158,15 @@ func (s slow) Send(ctx context.Context, m *confirm.Message) error {
 	return await.Sleep(ctx, time.Second)
 }
 
-func TestBatchMemoryFollowsTheMessagesInFlight(t *testing.T) { //nolint:paralleltest // it measures the heap
-	liveMegabytes := func() int {
-		var stats runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&stats)
-		return int(stats.HeapAlloc >> 20)
-	}
+func TestBatchMemoryFollowsTheMessagesInFlight(t *testing.T) { //nolint:paralleltest // it measures memory
 	synctest.Test(t, func(t *testing.T) {
 		msg := amqp.Publishing{Body: make([]byte, 10_000), Headers: amqp.Table{"logo": make([]byte, 2000)}}
 		batch := slices.Repeat([]ladder.Message{{Destination: "work", Delay: time.Second, Publishing: msg}}, 30_000)
-		due, before, sent := time.Now().Add(time.Second).UnixMilli(), liveMegabytes(), 0
+		due, before, sent := time.Now().Add(time.Second).UnixMilli(), testmemory.Live(), 0
 		p, err := internals.NewPublisher(mustLadder(t, ladder.Config{}), ladder.PublisherConfig{}, slow{sent: func(m *confirm.Message) {
 			sent++
 			if sent%10_000 == 0 {
-				assert.Less(t, liveMegabytes()-before, 70, "at message %d", sent)
+				assert.Less(t, testmemory.Live()-before, 40<<20, "at message %d", sent)
 				assert.Equal(t, due, m.Publishing.Headers[ladder.HeaderNotBefore], "each delay counts from the call")
 			}
 		}})
@@ -180,6 +174,79 @@ func TestBatchMemoryFollowsTheMessagesInFlight(t *testing.T) { //nolint:parallel
 		require.NoError(t, p.PublishBatch(t.Context(), batch))
 		assert.Equal(t, len(batch), sent)
 	})
+}
+
+func TestBatchHasMoreInFlightOnlyForSeveralDestinations(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		exchange, lastDestination string
+		rounds                    time.Duration
+	}{
+		"one destination":          {"", "work", 2},
+		"two keys of one exchange": {"events", "other", 2},
+		"two destinations":         {"", "other", 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p, err := internals.NewPublisher(small(t), ladder.PublisherConfig{Exchange: c.exchange}, paced{})
+			require.NoError(t, err)
+			batch := slices.Concat(pacedBatch(2000, "work", time.Second), pacedBatch(1, c.lastDestination, time.Second))
+			began := time.Now()
+			require.NoError(t, p.PublishBatch(t.Context(), batch))
+			assert.Equal(t, c.rounds*time.Second, time.Since(began), name)
+			assert.NoError(t, p.PublishBatch(t.Context(), nil))
+		})
+	}
+}
+
+func pacedBatch(n int, destination string, confirmAfter time.Duration) []ladder.Message {
+	msg := amqp.Publishing{MessageId: confirmAfter.String()}
+	return slices.Repeat([]ladder.Message{{Destination: destination, Publishing: msg}}, n)
+}
+
+func TestLongBatchWaitsOnceForADeadQueue(t *testing.T) {
+	t.Parallel()
+	const stuck, timeout = 11_000, 10 * time.Second
+	for name, last := range map[string]ladder.Message{
+		"another delay":       {Destination: "dead", Delay: time.Second},
+		"another destination": {Destination: "other"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p, err := internals.NewPublisher(mustLadder(t, ladder.Config{}), ladder.PublisherConfig{Timeout: timeout}, paced{})
+			require.NoError(t, err)
+			last.Publishing.MessageId = "1s"
+			began := time.Now()
+			err = p.PublishBatch(t.Context(), append(pacedBatch(stuck, "dead", time.Hour), last))
+			assert.Equal(t, timeout+time.Second, time.Since(began), name)
+			var batchError *ladder.BatchError
+			require.ErrorAs(t, err, &batchError)
+			assert.Len(t, batchError.Failed, stuck, "the message with %s is sent", name)
+		})
+	}
+}
+
+// An unhealthy sender is a paced one whose connection has a fault.
+type unhealthy struct {
+	paced
+	fault error
+}
+
+func (s unhealthy) HealthErr(confirm.Setup) error { return s.fault }
+
+func TestRestOfALongBatchNamesTheFault(t *testing.T) {
+	t.Parallel()
+	for fault, sentinel := range map[error]error{ladder.ErrBlocked: ladder.ErrBlocked, assert.AnError: ladder.ErrNotConnected} {
+		synctest.Test(t, func(t *testing.T) {
+			p, err := internals.NewPublisher(small(t), ladder.PublisherConfig{}, unhealthy{fault: fault})
+			require.NoError(t, err)
+			var batchError *ladder.BatchError
+			require.ErrorAs(t, p.PublishBatch(t.Context(), pacedBatch(2001, "work", time.Hour)), &batchError)
+			last := batchError.Failed[2000].Err
+			for _, want := range []error{fault, sentinel, context.DeadlineExceeded} {
+				require.ErrorIs(t, last, want)
+			}
+			assert.True(t, ladder.SafeToRetry(last))
+		})
+	}
 }
 
 // A routing is a sender that encodes the route and sends nothing.

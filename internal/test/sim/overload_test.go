@@ -134,11 +134,14 @@ func TestOldestCallerGetsTheSlotIfNoneHasTime(t *testing.T) {
 func TestErrorNamesTheBacklog(t *testing.T) {
 	t.Parallel()
 	farAway(t, func(s farSite) {
-		err := s.sendWithin(time.Second, s.numbered(orders, 2000, 0))[1999]
-		require.ErrorIs(s.t, err, ladder.ErrNotConnected)
-		require.ErrorIs(s.t, err, context.DeadlineExceeded)
-		require.ErrorContains(s.t, err, "backlog")
-		assert.NotContains(s.t, err.Error(), "not connected")
-		assert.True(s.t, ladder.SafeToRetry(err))
+		errs := s.sendWithin(time.Second, s.numbered(orders, 4000, 0))
+		waitedForSlot, notBegun := errs[1999], errs[3999]
+		for _, err := range []error{waitedForSlot, notBegun} {
+			require.ErrorIs(s.t, err, ladder.ErrNotConnected)
+			require.ErrorIs(s.t, err, context.DeadlineExceeded)
+			require.ErrorContains(s.t, err, "backlog")
+			assert.NotContains(s.t, err.Error(), "not connected")
+			assert.True(s.t, ladder.SafeToRetry(err))
+		}
 	})
 }
