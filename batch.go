@@ -11,7 +11,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// These limit the messages of a batch that are in flight. Each has a goroutine, and takes about 10 KB.
+// The limits on the messages of a batch that are in flight. Each such message has a goroutine.
 const (
 	// maxBatchInFlight fills the windows of ten levels.
 	maxBatchInFlight = 2000
@@ -44,23 +44,21 @@ func (p *Publisher) sendAll(ctx context.Context, n, limit int, build func(i int)
 	room := make(chan struct{}, limit)
 	var sending sync.WaitGroup
 	begun := make(chan struct{}, 1)
-	var previous *outgoing
-	reachedLimit := false
+	var lastTried *outgoing
 	for i := range n {
-		reachedLimit = reachedLimit || len(room) == limit
 		room <- struct{}{}
 		out := build(i)
 		out.Enqueued = begun
 		out.validationErr = cmp.Or(out.validationErr, closed)
-		timedOut := current.Err() != nil && ctx.Err() == nil
-		if timedOut && !out.hasRouteOf(previous) && p.sender.HealthErr(p.builder.setup) == nil {
-			// The connection works, and this message may go to a queue that answers.
+		switch {
+		case current.Err() == nil:
+			lastTried = out
+		case ctx.Err() == nil && p.deservesNewTimeout(out, lastTried):
 			current = confirm.NewBatch(ctx, p.config.Timeout)
+			lastTried = out
+		case i >= limit && out.validationErr == nil: // the sender can't know that it has waited for room
+			out.validationErr = p.explainUnsent(current.Err())
 		}
-		if reachedLimit && current.Err() != nil {
-			out.validationErr = cmp.Or(out.validationErr, p.explainUnsent(current.Err()))
-		}
-		previous = out
 		b := current
 		sending.Go(func() { //nolint:contextcheck // b is derived from ctx
 			errs[i] = p.sendAndReport(b, out)
@@ -74,6 +72,15 @@ func (p *Publisher) sendAll(ctx context.Context, n, limit int, build func(i int)
 	return errs
 }
 
+// deservesNewTimeout reports whether a batch should try next, after it has timed out with stuck in
+// flight. A message with the same destination and due time would most likely wait for the same queue.
+func (p *Publisher) deservesNewTimeout(next, stuck *outgoing) bool {
+	if stuck != nil && next.Destination == stuck.Destination && next.notBefore.Equal(stuck.notBefore) {
+		return false
+	}
+	return p.sender.HealthErr(p.builder.setup) == nil
+}
+
 // explainUnsent returns the error of a message whose batch has ended before the message's turn.
 func (p *Publisher) explainUnsent(ctxErr error) error {
 	reason := p.sender.HealthErr(p.builder.setup)
@@ -84,9 +91,4 @@ func (p *Publisher) explainUnsent(ctxErr error) error {
 		reason = session.NotConnected(reason)
 	}
 	return fmt.Errorf("%w: %w", reason, ctxErr)
-}
-
-// hasRouteOf reports whether two messages of a batch are sure to be published to the same queues.
-func (out *outgoing) hasRouteOf(other *outgoing) bool {
-	return other != nil && out.Destination == other.Destination && out.notBefore.Equal(other.notBefore)
 }
