@@ -156,8 +156,8 @@ func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery)
 			r.Keep(raw)
 			result.Read++
 			raw.Acknowledger = nil
-			// If more than one message arrived during each call of f, all prefetched messages would
-			// gather in memory. The socket's buffer reads ahead meanwhile.
+			// Read almost nothing while f runs, or a slow f would let all prefetched messages gather
+			// in memory.
 			lift := r.Session.Throttle(0)
 			more = f(raw)
 			lift()

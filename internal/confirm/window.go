@@ -16,7 +16,7 @@ const (
 	maxInFlight = 200
 	// A shared channel, which serves several queues, always has baseWindow slots. Once that many
 	// messages wait for one queue, RabbitMQ counts those for its other queues towards the 400 too.
-	// It keeps counting until the channel has caught up, that is, has fewer unconfirmed messages.
+	// It keeps counting until the channel has caught up, that is, is below baseWindow again.
 	baseWindow = 32
 	// A shared channel therefore waits to catch up after catchUpAfter messages. That is half of the
 	// 400, because RabbitMQ lowers its count only in steps of 200.

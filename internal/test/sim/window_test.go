@@ -61,7 +61,8 @@ func TestChannelsShareTheLimitOnUnconfirmedBytes(t *testing.T) {
 	})
 }
 
-// RabbitMQ would stop reading the connection if the neighbour went on.
+// RabbitMQ would stop reading the connection if the neighbour went on. The channel has last caught
+// up at 31 stuck messages, and sends at most 200 more.
 func TestWindowStaysNearTheMessagesOfADeadQueue(t *testing.T) {
 	t.Parallel()
 	for stuck, passing := range map[int]int{5: 500, 31: 500, 32: 199, 150: 81, 300: 0} {
