@@ -191,19 +191,14 @@ func (d *dispatcher) publishDue(ctx context.Context) (claimed int, took time.Dur
 func (r *Relay) newClaimFunc(statement string) claimFunc {
 	statement, renew := r.timers.inSchema(statement), r.timers.inSchema(renewSlowClaimSQL)
 	return func(ctx context.Context, _ *dispatcher, gotRow func()) (batch []claimedTimer, rows int, err error) {
-		conn, err := r.pool.acquire(ctx)
-		if err != nil {
-			return nil, 0, err
-		}
-		defer conn.Release()
-		var together pgx.Batch // one round trip, and one transaction
-		together.Queue(forceIndexScanSQL)
-		together.Queue(statement).Query(func(rows pgx.Rows) (err error) {
-			batch, err = collectClaimed(rows, gotRow)
-			return err
+		err = r.pool.withIndexScans(ctx, func(b *pgx.Batch) {
+			b.Queue(statement).Query(func(rows pgx.Rows) (err error) {
+				batch, err = collectClaimed(rows, gotRow)
+				return err
+			})
+			b.Queue(renew)
 		})
-		together.Queue(renew)
-		if err := conn.SendBatch(ctx, &together).Close(); err != nil {
+		if err != nil {
 			return nil, 0, err // the commit can fail after the rows have come
 		}
 		return batch, len(batch), nil
@@ -320,11 +315,11 @@ func (d *dispatcher) recordOutcomes(ctx context.Context, first outcome) {
 			}
 		}
 	}
-	if len(sent.ids) > 0 {
-		d.execWithRetry(ctx, deleteSentSQL, sent.destinations, sent.keys, sent.ids)
+	if err := d.changeLeased(ctx, deleteSentSQL, sent); err != nil {
+		d.logger.WarnContext(ctx, "timer relay: could not delete sent messages, so they may be sent again", "messages", len(sent.ids), "error", err)
 	}
-	if len(unsent.ids) > 0 {
-		d.execWithRetry(ctx, recordUnsentSQL, unsent.destinations, unsent.keys, unsent.ids, unsent.errors, unsent.maxAttempts, unsent.jitters)
+	if err := d.changeLeased(ctx, recordUnsentSQL, unsent.rowKeys, unsent.errors, unsent.maxAttempts, unsent.jitters); err != nil {
+		d.logger.WarnContext(ctx, "timer relay: could not record unsent messages, so they wait for up to 30 s", "messages", len(unsent.ids), "error", err)
 	}
 	for _, o := range outcomes {
 		o.recorded()
@@ -366,18 +361,4 @@ func maxAttemptsFor(err error) int32 {
 		return 1
 	}
 	return attemptsInAnHour // the broker closed the connection, but perhaps not because of this message
-}
-
-// execWithRetry runs a statement, and retries for up to databaseTimeout. If a statement that
-// records outcomes never succeeds, the messages stay in the outbox and are sent again.
-func (r *Relay) execWithRetry(ctx context.Context, statement string, columns ...any) {
-	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
-	defer cancel()
-	r.loop(ctx, func(ctx context.Context) (time.Duration, error) {
-		_, err := r.pool.Exec(ctx, r.timers.inSchema(statement), columns...)
-		if err == nil {
-			cancel()
-		}
-		return 0, err
-	})
 }

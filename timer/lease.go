@@ -3,6 +3,8 @@ package timer
 import (
 	"context"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 )
 
 // A claim gives a relay a lease on rows of the outbox table: until their retry_at, no relay claims
@@ -24,8 +26,15 @@ WHERE (SELECT clock_timestamp() > now() + interval '1 s') AND retry_at >= now() 
 // rowKeys names rows of the outbox table, with one array for each column of its primary key.
 type rowKeys struct{ destinations, keys, ids []string }
 
-// joinRowKeysSQL avoids IN, whose cached plan takes quadratic time if the table was empty before.
-const joinRowKeysSQL = `unnest($1::text[], $2::text[], $3::text[]) AS given (d, k, id) WHERE destination = d AND key = k AND message_id = id::uuid`
+const (
+	// joinRowKeysSQL joins the outbox table with the arrays of rowKeys.
+	joinRowKeysSQL = `unnest($1::text[], $2::text[], $3::text[]) AS given (d, k, id) WHERE ` + hasRowKeySQL
+
+	// hasRowKeySQL is true for the outbox row with the primary key (d, k, id). It needs
+	// forceIndexScanSQL. With a plain join, PostgreSQL could still read a whole index, including the
+	// dead rows. A ctid misses a row that is updated meanwhile, so the relay must hold the lease.
+	hasRowKeySQL = `ctid = (SELECT ctid FROM ladder.outbox WHERE destination = d AND key = k AND message_id = id::uuid)`
+)
 
 func (r *rowKeys) add(destination, key, id string) {
 	r.destinations, r.keys, r.ids = append(r.destinations, destination), append(r.keys, key), append(r.ids, id)
@@ -38,7 +47,19 @@ func (d *dispatcher) renewLeases(ctx context.Context) {
 		held, _ := key.(*rowKeys)
 		all = rowKeys{append(all.destinations, held.destinations...), append(all.keys, held.keys...), append(all.ids, held.ids...)}
 	}
-	if len(all.ids) > 0 {
-		d.execWithRetry(ctx, renewLeasesSQL, all.destinations, all.keys, all.ids)
+	err := d.changeLeased(ctx, renewLeasesSQL, all)
+	if err != nil && ctx.Err() == nil {
+		d.logger.WarnContext(ctx, "timer relay: could not renew leases, so messages may be sent again", "messages", len(all.ids), "error", err)
 	}
+}
+
+// changeLeased runs a statement whose arguments are the arrays of rows, and then the further columns.
+func (r *Relay) changeLeased(ctx context.Context, statement string, rows rowKeys, columns ...any) error {
+	if len(rows.ids) == 0 {
+		return nil
+	}
+	args := append([]any{rows.destinations, rows.keys, rows.ids}, columns...)
+	return r.withRetry(ctx, func(ctx context.Context) error {
+		return r.pool.withIndexScans(ctx, func(b *pgx.Batch) { b.Queue(r.timers.inSchema(statement), args...) })
+	})
 }

@@ -81,12 +81,6 @@ WITH picked AS MATERIALIZED (
 SELECT member FROM picked WHERE n <= 500 AND head NOT IN (SELECT head FROM cut)`
 }
 
-// forceIndexScanSQL keeps PostgreSQL from caching a sequential scan while the table is small. Once
-// a backlog builds up, such a plan would read the whole table for each message. The statement runs
-// before lockDueTimersSQL, in the same transaction.
-const forceIndexScanSQL = `
-SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`
-
 // splitIntoSequences divides a batch into sequences that can be sent concurrently. The messages of
 // one group with the same destination or exchange form one sorted sequence. Every other message is
 // a sequence of its own.

@@ -130,30 +130,6 @@ type scanFunc func(results ...any) error
 
 func (f scanFunc) Scan(results ...any) error { return f(results...) }
 
-// Query is like [pgxpool.Pool.Query], but returns nil rows on error. Callers must close the rows.
-func (p *relayPool) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
-	conn, err := p.acquire(ctx)
-	if err != nil {
-		return nil, err
-	}
-	rows, err := conn.Query(ctx, sql, args...) //nolint:sqlclosecheck // the caller closes them
-	if err != nil {
-		conn.Release()
-		return nil, err
-	}
-	return pooledRows{rows, conn}, nil
-}
-
-type pooledRows struct {
-	pgx.Rows
-	conn *pgxpool.Conn
-}
-
-func (r pooledRows) Close() {
-	r.Rows.Close()
-	r.conn.Release()
-}
-
 // BeginTx starts a transaction whose connection is released only by Rollback. Call BeginTx through
 // [pgx.BeginTxFunc], which always calls Rollback, even after Commit.
 func (p *relayPool) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {

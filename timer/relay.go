@@ -140,8 +140,8 @@ const (
 UPDATE ladder.outbox AS o SET error = coalesce(nullif(failed.error, ''), o.error), attempts = o.attempts - (failed.error = '' AND o.attempts > 1)::int,
     retry_at = CASE WHEN failed.error = '' THEN now() - failed.jitter * interval '1 s' WHEN o.attempts >= failed.last THEN '-infinity'
     ELSE now() + power(2, least(o.attempts - 1, 12)) * (1 - failed.jitter / 2) * interval '1 s' END
-FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::int[], $6::float8[]) AS failed (destination, key, message_id, error, last, jitter)
-WHERE o.destination = failed.destination AND o.key = failed.key AND o.message_id = failed.message_id::uuid`
+FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::int[], $6::float8[]) AS failed (d, k, id, error, last, jitter)
+WHERE ` + hasRowKeySQL
 )
 
 // resendAllSQL gives all unsendable timers another attempt. Each relay executes it at startup,
@@ -195,7 +195,7 @@ func (r *Relay) run(ctx context.Context) error {
 		return err
 	}
 	// Resend before publishing, or this would also resend timers that this relay has given up on.
-	r.execWithRetry(running, resendAllSQL)
+	r.resendAll(running)
 	s := &scheduler{Relay: r, unparsable: []string{}}
 	loops.Go(func() { r.publishOnTime(running, r.newClaimFunc(claimRecentSQL), r.untilNextTimer, timerPollInterval) })
 	loops.Go(func() { r.publishOnTime(running, s.claim, s.untilNextRun, pollInterval) })
@@ -258,6 +258,33 @@ func (r *Relay) loop(ctx context.Context, step stepFunc) {
 		case <-ctx.Done():
 		case <-time.After(wait):
 		}
+	}
+}
+
+// withRetry repeats a call to the database until it succeeds, for up to databaseTimeout.
+func (r *Relay) withRetry(ctx context.Context, call func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
+	lastErr := context.Canceled // if ctx ends before the first call
+	r.loop(ctx, func(ctx context.Context) (time.Duration, error) {
+		if lastErr = call(ctx); lastErr == nil {
+			cancel()
+		}
+		return 0, lastErr
+	})
+	if lastErr != nil {
+		return fmt.Errorf("no success within %v: %w", databaseTimeout, r.timers.withHint(lastErr))
+	}
+	return nil
+}
+
+func (r *Relay) resendAll(ctx context.Context) {
+	err := r.withRetry(ctx, func(ctx context.Context) error {
+		_, err := r.pool.Exec(ctx, r.timers.inSchema(resendAllSQL))
+		return err
+	})
+	if err != nil && ctx.Err() == nil {
+		r.logger.WarnContext(ctx, "timer relay: could not resend the unsendable timers", "error", err)
 	}
 }
 

@@ -115,10 +115,12 @@ func (s *scheduler) claim(ctx context.Context, d *dispatcher, gotRow func()) (ba
 	if len(runs.ids) > 0 {
 		d.leases.Store(&runs, nil)
 		defer d.leases.Delete(&runs)
-		var rows pgx.Rows
-		if rows, err = s.pool.Query(ctx, s.timers.inSchema(claimedRunsSQL), runs.destinations, runs.keys, runs.ids); err == nil {
-			batch, err = collectClaimed(rows, gotRow)
-		}
+		err = s.pool.withIndexScans(ctx, func(b *pgx.Batch) {
+			b.Queue(s.timers.inSchema(claimedRunsSQL), runs.destinations, runs.keys, runs.ids).Query(func(rows pgx.Rows) (err error) {
+				batch, err = collectClaimed(rows, gotRow)
+				return err
+			})
+		})
 	}
 	return batch, len(due.keys), err
 }

@@ -1,0 +1,47 @@
+package timer
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// PostgreSQL often misjudges the tables, because their rows are short-lived. It caches a sequential
+// scan while a table is small, and keeps it during a backlog. After a backlog, or while a long
+// transaction keeps dead rows, the outbox table has many blocks but hardly any live rows. PostgreSQL
+// then expects one lookup to read much of the index. So it reads the whole table instead, or it
+// compiles the statement (JIT) at each call.
+
+// forceIndexScanSQL changes settings until the transaction ends, so only relays may use it.
+const forceIndexScanSQL = `
+SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`
+
+// withIndexScans runs forceIndexScanSQL and the statements that queue adds, in one transaction and
+// one round trip.
+func (p *relayPool) withIndexScans(ctx context.Context, queue func(*pgx.Batch)) error {
+	conn, err := p.acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Release()
+	var statements pgx.Batch
+	statements.Queue(forceIndexScanSQL)
+	queue(&statements)
+	return conn.SendBatch(ctx, &statements).Close()
+}
+
+// deletableByKeySQL returns a query for the outbox rows that satisfy isDeletableSQL, and have the
+// destination and key of the named row.
+//
+// The query runs in users' transactions, so it must get an index scan without any setting. The
+// series has one row and the limit is none, but PostgreSQL expects to need a tenth of 1,000 rows.
+// It therefore prefers the index, which needs no sorting, and counts only a tenth of its cost.
+func deletableByKeySQL(row string) string {
+	return `SELECT message_id, due FROM ladder.outbox, generate_series(1, (SELECT 1))
+        WHERE destination = ` + row + `.destination AND key = ` + row + `.key AND ` + isDeletableSQL + `
+        ORDER BY message_id LIMIT (SELECT NULL::bigint)`
+}
+
+// expectFewSQL returns a condition that is true for any value of a column, unless that is null.
+// PostgreSQL expects only one row in 200 to satisfy it.
+func expectFewSQL(column string) string { return `concat(` + column + `) = ` + column + `::text` }
