@@ -69,31 +69,15 @@ func unwrapORM(db rowQuerier) rowQuerier {
 	return db
 }
 
-// queryRow runs a statement after replacing its schema name "ladder" with Config.Schema.
+// queryRow runs a statement after replacing its schema name "ladder" with Config.Schema. The row's
+// Scan adds hints to its errors, and resets a pool that leads to a former primary.
 func (t *Timers) queryRow(ctx context.Context, db DB, statement string, args ...any) pgx.Row {
-	return hintedRow{db.QueryRow(ctx, t.inSchema(statement), args...), t, db}
-}
-
-// A hintedRow adds hints to the errors of Scan. It also resets the pool if the server is read-only.
-type hintedRow struct {
-	pgx.Row
-	timers *Timers
-	db     DB
-}
-
-func (r hintedRow) Scan(results ...any) error {
-	err := r.Row.Scan(results...)
-	resetPoolIfReadOnly(r.db, err)
-	return r.timers.withHint(err)
-}
-
-// resetPoolIfReadOnly makes a pool replace all its connections if err says that the server is
-// read-only. After a switchover, the old connections still lead to the former primary.
-func resetPoolIfReadOnly(db DB, err error) {
-	const readOnlyTransaction = "25006"
-	if pool, ok := db.(interface{ Reset() }); ok && sqlState(err) == readOnlyTransaction { // a *pgxpool.Pool or *relayPool
-		pool.Reset()
-	}
+	row := db.QueryRow(ctx, t.inSchema(statement), args...)
+	return scanFunc(func(results ...any) error {
+		err := row.Scan(results...)
+		t.resetPoolIfReadOnly(ctx, db, err)
+		return t.withHint(err)
+	})
 }
 
 func ignoreNoRows(err error) error {

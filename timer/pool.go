@@ -23,17 +23,20 @@ type relayPool struct {
 	shared, reserve *pgxpool.Pool
 }
 
-// newRelayPool does not connect yet. The caller must close the reserve pool.
-func newRelayPool(ctx context.Context, shared *pgxpool.Pool) (*relayPool, error) {
-	config := shared.Config()              // a copy, with the application's hooks and tracers
+// newExtraPool returns a pool for one connection, with the application's hooks and tracers. It does
+// not connect yet.
+func newExtraPool(ctx context.Context, shared *pgxpool.Config) (*pgxpool.Pool, error) {
+	config := shared.Copy()
 	if o := config.New2Options; o != nil { // NewWithConfig would panic
-		o.MaxConns, o.MinConns, o.MinIdleConns, o.MaxConnIdleTime = 1, new(int32), new(int32), new(reserveIdleTimeout)
-		reserve, err := pgxpool.New2(ctx, config.ConnString(), *o)
-		return &relayPool{shared, reserve}, err
+		o.MaxConns = 1
+		o.MinConns, o.MinIdleConns = new(int32), new(int32)
+		o.MaxConnIdleTime = new(reserveIdleTimeout)
+		return pgxpool.New2(ctx, config.ConnString(), *o)
 	}
-	config.MaxConns, config.MinConns, config.MinIdleConns, config.MaxConnIdleTime = 1, 0, 0, reserveIdleTimeout
-	reserve, err := pgxpool.NewWithConfig(ctx, config)
-	return &relayPool{shared, reserve}, err
+	config.MaxConns = 1
+	config.MinConns, config.MinIdleConns = 0, 0
+	config.MaxConnIdleTime = reserveIdleTimeout
+	return pgxpool.NewWithConfig(ctx, config)
 }
 
 // acquire returns a connection of the shared pool or the reserve, whichever is free first.
@@ -96,12 +99,6 @@ func (p *relayPool) acquireReserve(ctx context.Context) (_ *pgxpool.Conn, fullEr
 
 func fullPoolError(stat *pgxpool.Stat, reserve string) error {
 	return fmt.Errorf("ladder: the pool is full (MaxConns %d), and the relay's reserve connection %s", stat.MaxConns(), reserve)
-}
-
-// Reset replaces all connections of both pools. It is called by resetPoolIfReadOnly.
-func (p *relayPool) Reset() {
-	p.shared.Reset()
-	p.reserve.Reset()
 }
 
 // Exec is like [pgxpool.Pool.Exec].

@@ -168,11 +168,12 @@ DELETE FROM ladder.handled WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.hand
 // Run returns an error if it cannot start: the tables are missing, or the database or the broker
 // refuses the user.
 func (r *Relay) Run(ctx context.Context) error {
-	pool, err := newRelayPool(ctx, r.sharedPool)
+	reserve, err := newExtraPool(ctx, r.sharedPool.Config())
 	if err != nil {
 		return err
 	}
-	defer pool.reserve.Close()
+	defer reserve.Close()
+	pool := &relayPool{shared: r.sharedPool, reserve: reserve}
 	running := &Relay{timers: r.timers, pool: pool, publisher: r.publisher, logger: r.logger, observer: r.observer}
 	return running.run(ctx)
 }
@@ -247,7 +248,10 @@ func (r *Relay) loop(ctx context.Context, step stepFunc) {
 				r.logger.InfoContext(ctx, "timer relay: recovered")
 			}
 		case err != nil && ctx.Err() == nil:
-			resetPoolIfReadOnly(r.pool, err)
+			if isReadOnly(err) {
+				r.pool.reserve.Reset()
+				r.timers.writeChecks.start(ctx, r.pool.shared)
+			}
 			if text := r.timers.withHint(err).Error(); !failing && r.lastLogged.Swap(text) != text {
 				r.logger.WarnContext(ctx, "timer relay: failed, retrying", "error", text)
 			}
