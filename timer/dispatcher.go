@@ -81,10 +81,22 @@ type claimedTimer struct {
 
 // An outcome is the result of an attempt to send a sequence of messages.
 type outcome struct {
-	sequence []claimedTimer
-	errs     []error // for each message
-	giveBack bool    // the messages with an error have not failed, but their turn has not come
+	groups   []groupOutcome
 	recorded func()
+}
+
+// A groupOutcome is the part of an outcome for one group, or for a timer that is in no group. Groups
+// share a sequence only for writing. Each fails, or is given back, on its own.
+type groupOutcome struct {
+	timers   []claimedTimer
+	errs     []error // for each timer
+	giveBack bool    // the messages with an error have not failed, but their turn has not come
+}
+
+func newGroupOutcome(timers []claimedTimer, errs []error) groupOutcome {
+	first := cmp.Or(errs...)
+	outOfTime := errors.Is(first, inside.Of(largestLadder).ErrBacklog()) || errors.Is(first, context.Canceled)
+	return groupOutcome{timers: timers, errs: errs, giveBack: outOfTime && ladder.SafeToRetry(first)}
 }
 
 // runDispatcher creates a dispatcher, and passes it to step repeatedly until ctx ends.
@@ -243,16 +255,29 @@ func (d *dispatcher) send(sequence []claimedTimer) {
 	freeSlots := sync.OnceFunc(func() { d.slots.Release(int64(len(sequence))) })
 	defer time.AfterFunc(publishTimeout, freeSlots).Stop()
 	errs := d.publish(sequence)
-	first := cmp.Or(errs...)
-	outOfTime := errors.Is(first, inside.Of(largestLadder).ErrBacklog()) || errors.Is(first, context.Canceled)
-	o := outcome{sequence, errs, outOfTime && ladder.SafeToRetry(first), func() { d.leases.Delete(&rows); freeSlots() }}
-	for i, c := range sequence {
-		if errs[i] == nil {
+	var groups []groupOutcome
+	for start, end := range groupBounds(sequence) {
+		group := newGroupOutcome(sequence[start:end], errs[start:end])
+		d.report(group)
+		groups = append(groups, group)
+	}
+	recorded := func() {
+		d.leases.Delete(&rows)
+		freeSlots()
+	}
+	d.outcomes <- outcome{groups: groups, recorded: recorded}
+}
+
+// report tells the observer about a group's messages, and stops counting them as in flight.
+func (d *dispatcher) report(group groupOutcome) {
+	for i, c := range group.timers {
+		err := group.errs[i]
+		if err == nil {
 			d.observer.TimerSent(c.Destination, time.Since(c.At))
-		} else if !o.giveBack {
-			d.observer.TimerFailed(c.Destination, errs[i])
+		} else if !group.giveBack {
+			d.observer.TimerFailed(c.Destination, err)
 		}
-		if destination := c.Destination; errors.Is(errs[i], ladder.ErrNacked) {
+		if destination := c.Destination; errors.Is(err, ladder.ErrNacked) {
 			// Keep counting the message for a while, so that a destination with a full queue stays
 			// congested and the schedules of other destinations go first.
 			time.AfterFunc(publishTimeout, func() { d.addInFlight(destination, -1) })
@@ -260,7 +285,6 @@ func (d *dispatcher) send(sequence []claimedTimer) {
 			d.addInFlight(destination, -1)
 		}
 	}
-	d.outcomes <- o
 }
 
 // publish sends the timers in the given order, and returns an error or nil for each. The first nack
@@ -295,16 +319,20 @@ func (d *dispatcher) recordOutcomes(ctx context.Context, first outcome) {
 	for range len(d.outcomes) {
 		outcomes = append(outcomes, <-d.outcomes)
 	}
+	var groups []groupOutcome
+	for _, o := range outcomes {
+		groups = append(groups, o.groups...)
+	}
 	var sent rowKeys
 	var unsent unsentColumns
 	var logOnce sync.Once
-	for _, o := range outcomes {
+	for _, group := range groups {
 		jitter := rand.Float64()
-		for i, c := range o.sequence {
-			switch err := o.errs[i]; {
+		for i, c := range group.timers {
+			switch err := group.errs[i]; {
 			case err == nil:
 				sent.add(c.Destination, c.key, c.Publishing.MessageId)
-			case o.giveBack:
+			case group.giveBack:
 				unsent.add(c, "", math.MaxInt32, jitter)
 			default:
 				logOnce.Do(func() { d.logFailure(ctx, c, err) })

@@ -2,6 +2,7 @@ package timer
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 )
 
@@ -81,33 +82,48 @@ WITH picked AS MATERIALIZED (
 SELECT member FROM picked WHERE n <= 500 AND head NOT IN (SELECT head FROM cut)`
 }
 
-// splitIntoSequences divides a batch into sequences that can be sent concurrently. The messages of
-// one group with the same destination or exchange form one sorted sequence. Every other message is
-// a sequence of its own.
+// splitIntoSequences divides a batch into sequences that can be sent concurrently. The groups'
+// messages for one destination or exchange form one sequence, with the oldest group first. Every
+// other message is a sequence of its own.
 func splitIntoSequences(batch []claimedTimer) (sequences [][]claimedTimer) {
-	type name struct {
-		destination string
-		due         int64
-	}
-	indexes := map[name]int{}
+	indexes := map[string]int{}
 	for _, c := range batch {
 		if c.Publishing.MessageId[uuidVersionIndex] == groupUUIDVersion && c.headersErr == nil {
-			group := name{c.Destination, c.dueMicros}
+			target := c.Destination
 			if exchange, _ := splitDestination(c.Destination); exchange != "" {
-				group.destination = ToExchange(exchange, "")
+				target = ToExchange(exchange, "")
 			}
-			if index, ok := indexes[group]; ok {
+			if index, ok := indexes[target]; ok {
 				sequences[index] = append(sequences[index], c)
 				continue
 			}
-			indexes[group] = len(sequences)
+			indexes[target] = len(sequences)
 		}
 		sequences = append(sequences, []claimedTimer{c})
 	}
 	for _, index := range indexes {
 		slices.SortFunc(sequences[index], func(a, b claimedTimer) int {
-			return cmp.Compare(a.Publishing.MessageId[uuidVersionIndex:], b.Publishing.MessageId[uuidVersionIndex:])
+			byGroup := cmp.Compare(a.dueMicros, b.dueMicros)
+			byPlace := cmp.Compare(a.Publishing.MessageId[uuidVersionIndex:], b.Publishing.MessageId[uuidVersionIndex:])
+			return cmp.Or(byGroup, byPlace)
 		})
 	}
 	return sequences
+}
+
+// groupBounds yields the start and the end of each group in a sequence.
+func groupBounds(sequence []claimedTimer) iter.Seq2[int, int] {
+	return func(yield func(start, end int) bool) {
+		start := 0
+		for i, c := range sequence {
+			if c.dueMicros == sequence[start].dueMicros {
+				continue
+			}
+			if !yield(start, i) {
+				return
+			}
+			start = i
+		}
+		yield(start, len(sequence))
+	}
 }

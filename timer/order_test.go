@@ -2,6 +2,7 @@ package timer_test
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"syscall"
@@ -103,6 +104,35 @@ func TestOutboxKeepsTheOrderOfATransaction(t *testing.T) {
 			t.Fatal(brokertest.LostOrEarly + "messages are missing")
 		}
 	}
+}
+
+func TestOneClaimKeepsTheOrderOfItsTransactions(t *testing.T) {
+	t.Parallel()
+	b := newBacklog(t, 0, 0, 0)
+	for transaction := range slices.Chunk(numbered(0, 300), 3) {
+		b.total += len(b.scheduleMany(transaction))
+	}
+	b.run(`UPDATE ladder.timers SET due = due - interval '1 h'`) // so that one loop claims them all
+	stop := b.relay(newPublisher(t, b.url), timer.RelayConfig{})
+	b.awaitEmpty()
+	stop()
+	b.requireOnceAndInOrder()
+}
+
+// The first transaction is invalid, and the time runs out for most others.
+func TestFaultEachTransactionOfAClaimHasItsOwnOutcome(t *testing.T) {
+	t.Parallel()
+	b := newBacklog(t, 50, 9, 0)
+	b.run(`UPDATE ladder.timers SET due = due - interval '1 h';
+		UPDATE ladder.timers SET content_type = repeat('x', 300) WHERE key LIKE '0:%'`)
+	stop := b.relay(pacedPublisher(t, b.url, ".mail", time.Second/20), timer.RelayConfig{})
+	b.await(func() bool { return b.count("outbox") > 0 }, "nothing is claimed")
+	stop()
+	require.Equal(t, 9, b.count(`outbox WHERE error IS NOT NULL`))
+	givenBack := `outbox WHERE error IS NULL AND attempts = 1 AND retry_at <= now()`
+	require.Greater(t, b.count(givenBack), 100)
+	require.Equal(t, "true", b.ask(b.pool, `SELECT count(DISTINCT retry_at) > 10 FROM ladder.`+givenBack), "groups must not merge")
+	require.Equal(t, "true", b.ask(b.pool, `SELECT count(DISTINCT (due, retry_at)) = count(DISTINCT due) FROM ladder.`+givenBack), "groups must not split")
 }
 
 // Only the messages without a delay share a due time, and only the first 500 of a transaction.

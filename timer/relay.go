@@ -135,7 +135,7 @@ const (
 	// after a downgrade.
 	//
 	// A message without an error is given back: it is due at once, and its backoff does not grow. The
-	// unwritten messages of a sequence have the same jitter, so that they remain a group.
+	// unwritten messages of a group have the same jitter, so that they stay together.
 	recordUnsentSQL = `
 UPDATE ladder.outbox AS o SET error = coalesce(nullif(failed.error, ''), o.error), attempts = o.attempts - (failed.error = '' AND o.attempts > 1)::int,
     retry_at = CASE WHEN failed.error = '' THEN now() - failed.jitter * interval '1 s' WHEN o.attempts >= failed.last THEN '-infinity'
