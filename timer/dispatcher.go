@@ -29,6 +29,7 @@ type dispatcher struct {
 	// slots limits how much is claimed. A message holds a slot until its outcome is recorded,
 	// or until it has waited for the broker for publishTimeout.
 	slots    *semaphore.Weighted
+	budget   *byteBudget
 	outcomes chan outcome
 	senders  sync.WaitGroup
 	leases   sync.Map // the keys are the *rowKeys that renewLeases covers
@@ -101,8 +102,15 @@ func newGroupOutcome(timers []claimedTimer, errs []error) groupOutcome {
 
 // runDispatcher creates a dispatcher, and passes it to step repeatedly until ctx ends.
 // runDispatcher returns when all outcomes are recorded.
-func (r *Relay) runDispatcher(ctx context.Context, c claimFunc, step func(context.Context, *dispatcher) (time.Duration, error)) {
-	d := &dispatcher{Relay: r, claim: c, slots: semaphore.NewWeighted(maxInFlight), outcomes: make(chan outcome, maxInFlight), inFlight: map[string]int{}}
+func (r *Relay) runDispatcher(ctx context.Context, c claimFunc, budget *byteBudget, step func(context.Context, *dispatcher) (time.Duration, error)) {
+	d := &dispatcher{
+		Relay:    r,
+		claim:    c,
+		slots:    semaphore.NewWeighted(maxInFlight),
+		budget:   budget,
+		outcomes: make(chan outcome, maxInFlight),
+		inFlight: map[string]int{},
+	}
 	d.writing, d.finishing = outlast(ctx, publishTimeout/2), outlast(ctx, publishTimeout)
 	recording := outlast(ctx, publishTimeout+databaseTimeout)
 	go func() {
@@ -133,7 +141,7 @@ func outlast(ctx context.Context, by time.Duration) context.Context {
 // publishOnTime publishes messages at the moment they fall due. It calls untilNext to learn how
 // long to sleep, but wakes up after maxWait at the latest to check again.
 func (r *Relay) publishOnTime(ctx context.Context, c claimFunc, untilNext stepFunc, maxWait time.Duration) {
-	r.runDispatcher(ctx, c, func(ctx context.Context, d *dispatcher) (time.Duration, error) {
+	r.runDispatcher(ctx, c, newByteBudget(maxPunctualWait), func(ctx context.Context, d *dispatcher) (time.Duration, error) {
 		wait, err := untilNext(ctx)
 		if err != nil || wait > 0 {
 			return min(wait, maxWait), err
@@ -151,7 +159,7 @@ func (r *Relay) publishOnTime(ctx context.Context, c claimFunc, untilNext stepFu
 // publishBacklog polls for timers that publishOnTime does not see, and publishes them. Those timers
 // either need another attempt, or are over ten seconds late, for example after an outage.
 func (r *Relay) publishBacklog(ctx context.Context, c claimFunc) {
-	r.runDispatcher(ctx, c, func(ctx context.Context, d *dispatcher) (time.Duration, error) {
+	r.runDispatcher(ctx, c, newByteBudget(publishTimeout), func(ctx context.Context, d *dispatcher) (time.Duration, error) {
 		claimed, took, err := d.publishDue(ctx)
 		if claimed > 0 {
 			// More timers can be due even if the batch was not full, because a claim stops early
@@ -169,6 +177,9 @@ func (r *Relay) publishBacklog(ctx context.Context, c claimFunc) {
 // publishDue claims nothing, because a claimed timer can no longer be cancelled.
 func (d *dispatcher) publishDue(ctx context.Context) (claimed int, took time.Duration, err error) {
 	for {
+		if err := d.budget.wait(ctx); err != nil {
+			return claimed, took, err
+		}
 		if err := d.slots.Acquire(ctx, batchSize); err != nil {
 			return claimed, took, err
 		}
@@ -191,7 +202,8 @@ func (d *dispatcher) publishDue(ctx context.Context) (claimed int, took time.Dur
 			d.addInFlight(c.Destination, 1)
 		}
 		for _, sequence := range splitIntoSequences(batch) {
-			d.senders.Go(func() { d.send(sequence) }) //nolint:contextcheck // sending outlasts ctx too
+			freeBytes := d.budget.take(sizeOf(sequence))
+			d.senders.Go(func() { d.send(sequence, freeBytes) }) //nolint:contextcheck // sending outlasts ctx too
 		}
 		claimed += rows
 		if err != nil || rows < batchSize {
@@ -246,7 +258,7 @@ func collectClaimed(rows pgx.Rows, gotRow func()) ([]claimedTimer, error) {
 // send publishes a sequence, and reports the outcome. After publishTimeout, the sequence makes room
 // for other timers: it frees its slots, and writes no more. It still waits for the confirms of its
 // written messages, which another attempt would duplicate, and then gives back the others.
-func (d *dispatcher) send(sequence []claimedTimer) {
+func (d *dispatcher) send(sequence []claimedTimer, freeBytes func()) {
 	var rows rowKeys
 	for _, c := range sequence {
 		rows.add(c.Destination, c.key, c.Publishing.MessageId)
@@ -264,6 +276,7 @@ func (d *dispatcher) send(sequence []claimedTimer) {
 	recorded := func() {
 		d.leases.Delete(&rows)
 		freeSlots()
+		freeBytes()
 	}
 	d.outcomes <- outcome{groups: groups, recorded: recorded}
 }

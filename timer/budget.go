@@ -1,0 +1,72 @@
+package timer
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// maxClaimedBytes is the size of its claimed messages above which a dispatcher claims no more.
+	// The size of a claim is unknown beforehand, so the messages can exceed it by one batch.
+	maxClaimedBytes = 8 << 20
+	// headerEntryBytes is roughly the memory that a header takes besides its name and value.
+	headerEntryBytes = 64
+	// maxPunctualWait is how long large messages can hold up timers and schedules that are on time.
+	maxPunctualWait = time.Second
+)
+
+// A byteBudget counts the bytes of a dispatcher's claimed messages.
+type byteBudget struct {
+	// maxWait is how long a message counts at most, so that a dead queue cannot stop the dispatcher.
+	maxWait  time.Duration
+	used     atomic.Int64
+	released chan struct{} // wakes the caller of wait
+}
+
+func newByteBudget(maxWait time.Duration) *byteBudget {
+	return &byteBudget{maxWait: maxWait, released: make(chan struct{}, 1)}
+}
+
+// take counts bytes until release is called or maxWait has passed. It never blocks.
+func (b *byteBudget) take(bytes int64) (release func()) {
+	b.used.Add(bytes)
+	subtract := func() {
+		b.used.Add(-bytes)
+		select {
+		case b.released <- struct{}{}:
+		default:
+		}
+	}
+	expiry := time.AfterFunc(b.maxWait, subtract)
+	return func() {
+		if expiry.Stop() {
+			subtract()
+		}
+	}
+}
+
+// wait blocks while more than maxClaimedBytes are counted. Only one goroutine may call it.
+func (b *byteBudget) wait(ctx context.Context) error {
+	for b.used.Load() > maxClaimedBytes {
+		select {
+		case <-b.released:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// sizeOf estimates the memory that the bodies and headers of messages take.
+func sizeOf(sequence []claimedTimer) int64 {
+	var size int
+	for _, c := range sequence {
+		size += len(c.Publishing.Body)
+		for name, value := range c.Publishing.Headers {
+			text, _ := value.(string)
+			size += len(name) + len(text) + headerEntryBytes
+		}
+	}
+	return int64(size)
+}
