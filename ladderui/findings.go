@@ -139,11 +139,14 @@ func timerFindings(status timer.Status, err error) (all []finding) {
 		return all
 	}
 	for _, f := range overview.TimerProblems(status.Overdue, status.Unsendable, status.Paused) {
-		see := link{"schedules?stopped=1", "Show paused and overdue schedules"}
-		if f.Code == overview.TimersUnsendable {
-			see = link{"timers?unsendable=1", "Show unsendable timers"}
+		see := []link{{"schedules?stopped=1", "Show paused and overdue schedules"}}
+		if f.Code == overview.TimersOverdue {
+			see = append(see, link{"timers?until=0s", "Show overdue timers"})
 		}
-		all = append(all, finding{Finding: f, SeeAlso: []link{see}})
+		if f.Code == overview.TimersUnsendable {
+			see = []link{{"timers?unsendable=1", "Show unsendable timers"}}
+		}
+		all = append(all, finding{Finding: f, SeeAlso: see})
 	}
 	if status.SchedulesUnseen {
 		add("schedules-unseen", "Schedules could not be checked: the database user may not read them.",

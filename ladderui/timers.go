@@ -26,6 +26,7 @@ type timerPage struct {
 	Forecast               *timer.Forecast // runs of schedules in the selected period; nil if no period is selected
 	UnsendableDestinations []string        // destinations with timers that could not be published and are no longer retried
 	MoreUnsendable         bool
+	BackingOff             int // timers of all destinations whose next attempt is over 30 seconds away
 	ResendPrompt           *resendPrompt
 }
 
@@ -58,7 +59,7 @@ func (h *handler) showTimers(r *request) (_ any, err error) {
 	if page.Destinations, err = h.Timers.Destinations(ctx, h.Database); err != nil {
 		return nil, err
 	}
-	if err := h.findUnsendable(ctx, page); err != nil {
+	if err := h.findFailed(ctx, page); err != nil {
 		return nil, err
 	}
 	now, err := page.selectPeriod(r.URL.Query().Get("period"))
@@ -215,6 +216,7 @@ func isMovable(e timer.Entry) bool { return isWaiting(e) && e.Error == "" }
 func isWaiting(e timer.Entry) bool    { return e.Attempts == 0 }
 func isBeingSent(e timer.Entry) bool  { return e.Attempts > 0 && !e.Unsendable }
 func isUnsendable(e timer.Entry) bool { return e.Unsendable }
+func isResendable(e timer.Entry) bool { return e.Unsendable || e.BackingOff }
 
 // parseDueTime parses either a delay from now or a time in the named zone. It rejects past times.
 func parseDueTime(text, zoneName string, now time.Time) (due time.Time, err error) {

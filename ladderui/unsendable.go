@@ -13,13 +13,18 @@ import (
 // is unsendable if the relays, which publish due timers, have given up on it.
 const maxUnsendableDestinations = 5
 
-var errNotUnsendable = errors.New("nothing was done: this timer is not unsendable any more")
+var (
+	errNotUnsendable = errors.New("nothing was done: this timer is not unsendable any more")
+	errNotResendable = errors.New("nothing was done: this timer is not unsendable any more, and has no long wait for another attempt")
+)
 
-// findUnsendable sets page.UnsendableDestinations, looking only at the selected destinations.
-func (h *handler) findUnsendable(ctx context.Context, page *timerPage) error {
+// findFailed sets page.BackingOff, and page.UnsendableDestinations for the selected destinations.
+func (h *handler) findFailed(ctx context.Context, page *timerPage) error {
+	status, err := h.Timers.Status(ctx, h.Database)
+	page.BackingOff = int(status.BackingOff)
 	// Skip the queries below if Status finds no unsendable timers. If Status fails, try the queries
 	// anyway: Status also reads the table of schedules, which they do not need.
-	if status, err := h.Timers.Status(ctx, h.Database); err == nil && status.Unsendable == 0 {
+	if err == nil && status.Unsendable == 0 {
 		return nil
 	}
 	for _, destination := range page.selectedDestinations() {
@@ -54,7 +59,7 @@ func (h *handler) deleteUnsendable(r *request, destination, key string) (string,
 }
 
 // A resendPrompt asks the user whether to resend other timers too. Timers.Resend takes a key
-// prefix, so resending Key also resends Others, the unsendable timers whose keys begin with Key.
+// prefix, so resending Key also resends Others, the failed timers whose keys begin with Key.
 type resendPrompt struct {
 	Destination, Key string
 	Others           []timer.Entry
@@ -63,11 +68,33 @@ type resendPrompt struct {
 
 // newResendPrompt returns a nil prompt if resending the key would affect no other keys.
 func (h *handler) newResendPrompt(ctx context.Context, destination, key string) (*resendPrompt, error) {
-	others, err := h.Timers.List(ctx, h.Database, destination, timer.ListOptions{Unsendable: true, Prefix: key, After: key, Limit: keysPerPage})
+	others, err := h.resendableWithLongerKeys(ctx, destination, key)
 	if err != nil || len(others) == 0 {
 		return nil, err
 	}
 	return &resendPrompt{destination, key, others, len(others) >= keysPerPage}, nil
+}
+
+// resendableWithLongerKeys returns up to keysPerPage timers that Resend would select besides key.
+func (h *handler) resendableWithLongerKeys(ctx context.Context, destination, key string) (found []timer.Entry, _ error) {
+	const timersPerQuery = 1000
+	options := timer.ListOptions{Prefix: key, After: key, Limit: timersPerQuery}
+	if status, err := h.Timers.Status(ctx, h.Database); err == nil && status.BackingOff == 0 {
+		options.Unsendable = true // List then skips the waiting timers, which can be very many
+	}
+	for len(found) < keysPerPage {
+		entries, err := h.Timers.List(ctx, h.Database, destination, options)
+		if err != nil || len(entries) == 0 {
+			return found, err
+		}
+		for _, e := range entries {
+			if isResendable(e) {
+				found = append(found, e)
+			}
+			options.After = e.Key
+		}
+	}
+	return found[:keysPerPage], nil
 }
 
 func (h *handler) resend(r *request, destination, key string) (string, error) {
@@ -77,8 +104,8 @@ func (h *handler) resend(r *request, destination, key string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if !slices.ContainsFunc(entries, isUnsendable) {
-		return "", errNotUnsendable
+	if !slices.ContainsFunc(entries, isResendable) {
+		return "", errNotResendable
 	}
 	var n int
 	maybeApplied, err := h.inTransaction(ctx, func(db timer.DB) (err error) {
@@ -89,7 +116,7 @@ func (h *handler) resend(r *request, destination, key string) (string, error) {
 	case err != nil:
 		return "", wrapTxError(maybeApplied, err)
 	case n == 0:
-		return "", errNotUnsendable
+		return "", errNotResendable
 	}
 	h.auditedOperator(r, describePrefix(destination, key)).NoteAction(ctx, actionResendTimers, n)
 	if n > 1 {

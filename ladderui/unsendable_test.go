@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"net/url"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -53,6 +54,27 @@ func TestResendAsksAboutLongerKeys(t *testing.T) {
 	form.Set("key", "order:4")
 	contains(t, s.text(http.MethodPost, "timers", form), "order:4 and 1 other timer are back")
 	require.Equal(t, []string{"order:5"}, unsendable())
+}
+
+func TestResendTimersThatAreBackingOff(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.claimed(destination, "order:41", 1, "now")
+	require.NotContains(t, s.get("timers"), "keeps failing")
+	later := time.Now().Add(time.Hour).Format(time.RFC3339)
+	for _, key := range []string{"order:4", "order:42", "order:5"} {
+		s.claimed(destination, key, 13, later)
+	}
+	s.exec(`UPDATE ladder.outbox SET due = due - interval '1 h'`)
+	s.exec(`INSERT INTO ladder.timers SELECT $1, 'order:40:' || i, now() + interval '1 h', gen_random_uuid(), '', '{}', ''
+		FROM generate_series(1, 1500) AS i`, destination)
+	const overdue = "timers?until=0s"
+	contains(t, s.get(overdue), "Publishing keeps failing for 3 timers", "4 timers", "waits after 13 attempts")
+	s.readOnly(overdue, "resend", "Last attempt:")
+	contains(t, s.form(overdue, "resend")(), "Nothing was resent yet", "together with them:\norder:42")
+	form := url.Values{"do": {"resend together"}, "destination": {destination}, "key": {"order:4"}}
+	contains(t, s.text(http.MethodPost, overdue, form), "order:4 and 1 other timer are back", "keeps failing for 1 timer")
+	contains(t, s.form(overdue, "resend")(), "order:5 is back with the relays")
 }
 
 func TestCancelUnsendableTimers(t *testing.T) {

@@ -116,11 +116,11 @@ func (f Filter) conditions(args *queryArgs) (timers, outbox string) {
 const listDueFormat = `
 SELECT coalesce(json_agg(page ORDER BY due, destination, key, message_id), '[]')::text FROM (
     SELECT destination, key, message_id, least(greatest(due, '0001-01-03Z'), '9999-12-29Z') AS due,
-        attempts, error, unsendable, octet_length(body) AS size%[4]s FROM (
-        (SELECT ` + timerColumnsSQL + `, 0 AS attempts, NULL AS error, false AS unsendable FROM ladder.timers
+        attempts, error, unsendable, backing_off, octet_length(body) AS size%[4]s FROM (
+        (SELECT ` + timerColumnsSQL + `, 0 AS attempts, NULL AS error, false AS unsendable, false AS backing_off FROM ladder.timers
         WHERE %[1]s ORDER BY due, destination, key, message_id LIMIT %[3]s)
         UNION ALL
-        (SELECT ` + timerColumnsSQL + `, attempts, error, ` + isUnsendableSQL + ` FROM ladder.outbox
+        (SELECT ` + timerColumnsSQL + `, attempts, error, ` + isUnsendableSQL + `, ` + isBackingOffSQL + ` FROM ladder.outbox
         WHERE %[2]s ORDER BY due, destination, key, message_id LIMIT %[3]s)
     ) AS listed ORDER BY due, destination, key, message_id LIMIT %[3]s
 ) AS page`

@@ -49,6 +49,9 @@ type Entry struct {
 	// Unsendable is true if relays have given up on the timer, for the reason in Error. The timer
 	// stays until it is cancelled, replaced or resent; see [Timers.Resend].
 	Unsendable bool `json:"unsendable,omitempty"`
+	// BackingOff is true if the timer has failed so often that its next attempt is over 30 seconds
+	// away. [Timers.Resend] ends that wait.
+	BackingOff bool `json:"backing_off,omitempty"`
 }
 
 // listFormat selects a page of List. %[1]s and %[2]s are extra conditions for the two tables.
@@ -62,12 +65,12 @@ type Entry struct {
 // timers of the destination.
 const listFormat = `
 SELECT coalesce(json_agg(page), '[]')::text FROM (
-    SELECT key, message_id, due, attempts, error, unsendable FROM (
-        (SELECT key, message_id, due, 0 AS attempts, NULL AS error, false AS unsendable FROM ladder.timers
+    SELECT key, message_id, due, attempts, error, unsendable, backing_off FROM (
+        (SELECT key, message_id, due, 0 AS attempts, NULL AS error, false AS unsendable, false AS backing_off FROM ladder.timers
         WHERE destination = $1::text AND key > $2::text AND key >= $3::text%[1]s
         ORDER BY key FETCH FIRST ($4::bigint) ROWS WITH TIES)
         UNION ALL
-        (SELECT key, message_id, due, attempts, error, ` + isUnsendableSQL + ` FROM ladder.outbox
+        (SELECT key, message_id, due, attempts, error, ` + isUnsendableSQL + `, ` + isBackingOffSQL + ` FROM ladder.outbox
         WHERE destination = $1::text AND key > $2::text AND key >= $3::text%[2]s
         ORDER BY key FETCH FIRST ($4::bigint) ROWS WITH TIES)
     ) AS listed ORDER BY key FETCH FIRST ($4::bigint) ROWS WITH TIES

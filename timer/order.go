@@ -61,7 +61,8 @@ const (
 //   - "picked" adds the other messages of these groups, and reads one row more than a batch holds.
 //   - "cut" finds the group of that extra row. That group does not fit, so it is left for the next
 //     claim. A group is split only if it is larger than a whole batch, which can happen if several
-//     transactions get the same time. After Resend these can be very many, so "few" has a limit.
+//     transactions get the same time. After resendAllSQL these can be very many, so "few" has a
+//     limit.
 func lockDueTimersSQL(table, due, isDue string) string {
 	return `
 WITH picked AS MATERIALIZED (

@@ -221,7 +221,7 @@ func TestAGroupLargerThanABatchIsSent(t *testing.T) {
 	require.Len(t, inbox.wait(t, 600), 600)
 }
 
-// Resend gives all messages one retry time, so they look like a single group.
+// A relay that starts gives all unsendable messages one retry time, so they look like one group.
 func TestAClaimDoesNotReadAllRetries(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

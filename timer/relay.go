@@ -147,7 +147,7 @@ WHERE ` + hasRowKeySQL
 // resendAllSQL gives all unsendable timers another attempt. Each relay executes it at startup,
 // because the new relay may allow larger messages than the relay that gave up.
 const resendAllSQL = `
-UPDATE ladder.outbox ` + setRetryNowSQL + `
+UPDATE ladder.outbox SET retry_at = now(), ` + resetAttemptsSQL + `
 WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.outbox WHERE retry_at = '-infinity' FOR UPDATE SKIP LOCKED))`
 
 const pruneBatchSize = 10_000

@@ -212,6 +212,25 @@ func TestFaultSlowDestinationHoldsUpNoOther(t *testing.T) {
 // The groups wait in the outbox table for their exchange, and three relays then compete for them.
 func TestUnwrittenGroupsKeepTheirOrder(t *testing.T) {
 	t.Parallel()
+	newBacklogWithoutExchange(t).declareExchangeAndSend()
+}
+
+func TestResentGroupsKeepTheirOrder(t *testing.T) {
+	t.Parallel()
+	b := newBacklogWithoutExchange(t)
+	b.run(`UPDATE ladder.outbox SET attempts = 13, retry_at = retry_at + interval '45 min'`)
+	for i := range 3 {
+		n, err := b.timers.Resend(t.Context(), b.pool, timer.ToExchange("late", strings.Repeat("k", i)), "")
+		require.NoError(t, err)
+		require.Equal(t, b.total/3, n)
+	}
+	require.Equal(t, "(4,4)", b.ask(b.pool, `SELECT (count(DISTINCT retry_at), count(DISTINCT (due, retry_at))) FROM ladder.outbox`))
+	b.declareExchangeAndSend()
+}
+
+// newBacklogWithoutExchange returns four groups of 300 messages, whose first attempt has failed.
+func newBacklogWithoutExchange(t *testing.T) backlog {
+	t.Helper()
 	b := newBacklog(t, 0, 0, 0)
 	for transaction := range 4 {
 		all := numbered(transaction, 300)
@@ -223,10 +242,15 @@ func TestUnwrittenGroupsKeepTheirOrder(t *testing.T) {
 	stop := b.relay(newPublisher(t, b.url), timer.RelayConfig{})
 	b.await(func() bool { return b.count(`outbox WHERE error IS NOT NULL`) == b.total }, "the exchange is missing")
 	stop()
-	require.NoError(t, b.channel.ExchangeDeclare("late", amqp.ExchangeFanout, true, false, false, false, nil))
-	require.NoError(t, b.channel.QueueBind("mail", "", "late", false, nil))
+	return b
+}
+
+func (b backlog) declareExchangeAndSend() {
+	b.Helper()
+	require.NoError(b, b.channel.ExchangeDeclare("late", amqp.ExchangeFanout, true, false, false, false, nil))
+	require.NoError(b, b.channel.QueueBind("mail", "", "late", false, nil))
 	for range 3 {
-		b.relay(newPublisher(t, b.url), timer.RelayConfig{})
+		b.relay(newPublisher(b, b.url), timer.RelayConfig{})
 	}
 	b.awaitEmpty()
 	b.await(func() bool { // the messages pass the exchange's entry queue after their confirm

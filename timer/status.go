@@ -14,6 +14,9 @@ type Status struct {
 	Overdue time.Duration `json:"overdue_ns"`
 	// Unsendable counts the timers that relays have given up on.
 	Unsendable int64 `json:"unsendable"`
+	// BackingOff counts the timers that have failed so often that their next attempt is over 30
+	// seconds away. [Timers.Resend] ends that wait.
+	BackingOff int64 `json:"backing_off,omitempty"`
 	// Paused counts the paused schedules that have missed a run.
 	Paused int64 `json:"paused"`
 	// SchedulesUnseen is true if schedules may exist, but the database user cannot read them.
@@ -29,12 +32,14 @@ type measurement struct {
 
 // Both statements select the current time, the earliest due time of the active rows, the earliest
 // due time of the stopped (unsendable or paused) rows, and the number of stopped rows. Times are
-// Unix seconds.
+// Unix seconds. The first statement also counts the timers that are backing off.
 const (
 	timersStatusSQL = `
 SELECT extract(epoch FROM clock_timestamp())::float8,
-    extract(epoch FROM least((SELECT min(due) FROM ladder.timers), (SELECT min(due) FROM ladder.outbox WHERE retry_at > '-infinity')))::float8,
-    extract(epoch FROM min(due))::float8, count(*) FROM ladder.outbox WHERE retry_at = '-infinity'`
+    extract(epoch FROM least((SELECT min(due) FROM ladder.timers), active.due))::float8,
+    extract(epoch FROM stopped.due)::float8, stopped.n, active.backing_off
+FROM (SELECT min(due), count(*) FILTER (WHERE ` + isBackingOffSQL + `) FROM ladder.outbox WHERE retry_at > '-infinity') AS active (due, backing_off),
+    (SELECT min(due), count(*) FROM ladder.outbox WHERE retry_at = '-infinity') AS stopped (due, n)`
 	schedulesStatusSQL = `
 SELECT extract(epoch FROM clock_timestamp())::float8,
     extract(epoch FROM (SELECT min(next) FROM ladder.recurring WHERE NOT paused))::float8,
@@ -53,14 +58,15 @@ func (p postgres) ReadStatus(ctx context.Context, db DB) (Status, error) {
 }
 
 func (t *Timers) measure(ctx context.Context, db DB) (s measurement, err error) {
-	add := func(statement string, count *int64) error {
+	add := func(statement string, counts ...any) error {
 		var now float64
 		var active, stopped *float64
-		err := t.queryRow(ctx, db, statement).Scan(&now, &active, &stopped, count)
+		columns := append([]any{&now, &active, &stopped}, counts...)
+		err := t.queryRow(ctx, db, statement).Scan(columns...)
 		s.Overdue, s.stoppedLateness = max(s.Overdue, lateness(active, now)), max(s.stoppedLateness, lateness(stopped, now))
 		return err
 	}
-	if err := add(timersStatusSQL, &s.Unsendable); err != nil {
+	if err := add(timersStatusSQL, &s.Unsendable, &s.BackingOff); err != nil {
 		return s, err
 	}
 	if s.access, err = t.scheduleAccess(ctx, db); err == nil && s.canRead {

@@ -3,6 +3,9 @@ package timer_test
 import (
 	"context"
 	"log/slog"
+	"os"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -23,6 +26,17 @@ func (s *site) unsendable(key string, attempts int) timer.Scheduled {
 	scheduled := s.schedule(timer.Timer{Destination: "mail", Key: key})
 	s.claim(1)
 	_, err := s.pool.Exec(s.Context(), `UPDATE `+s.schema+`.outbox SET retry_at = '-infinity', error = 'too large', attempts = $2 WHERE key = $1`, key, attempts)
+	require.NoError(s, err)
+	return scheduled
+}
+
+// backingOff stores a timer whose next attempt is half an hour away.
+func (s *site) backingOff(destination, key string, attempts int) timer.Scheduled {
+	s.Helper()
+	scheduled := s.schedule(timer.Timer{Destination: destination, Key: key})
+	s.claim(1)
+	const fail = `UPDATE ladder.outbox SET retry_at = now() + interval '30 min', error = 'refused', attempts = $2 WHERE key = $1`
+	_, err := s.pool.Exec(s.Context(), s.inSchema(fail), key, attempts)
 	require.NoError(s, err)
 	return scheduled
 }
@@ -116,18 +130,74 @@ func TestResendKeepsTheMessageID(t *testing.T) {
 	s := newSite(t)
 	s.unsendable("a", 1)
 	scheduled := s.unsendable("k1", 1)
-	s.schedule(keyed(0, "k2")[0])
-	s.claim(1)
-	_, err := s.pool.Exec(t.Context(), `UPDATE `+s.schema+`.outbox SET retry_at = now() + interval '30 min', attempts = 20 WHERE key = 'k2'`)
-	require.NoError(t, err)
+	late := s.backingOff("mail", "k2", 20)
 	n, err := s.timers.Resend(t.Context(), s.pool, "mail", "k")
 	require.NoError(t, err)
-	require.Equal(t, 1, n)
+	require.Equal(t, 2, n)
 	require.Equal(t, timer.Cancelled, s.cancel("mail", "a"), "it is still unsendable")
 	url := brokertest.VHost(t)
 	inbox := newMailbox(t, url)
 	s.relay(newPublisher(t, url), timer.RelayConfig{})
-	require.Equal(t, scheduled.MessageID, inbox.wait(t, 1)[0].MessageId)
+	s.expect(inbox, map[string]fate{scheduled.MessageID: delivered, late.MessageID: delivered}, nil)
+}
+
+func TestResendEndsALongBackoff(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.backingOff("mail", "a", 1) // as after the clock was set back
+	s.backingOff("mail", "b", 13)
+	s.backingOff("other", "c", 13)
+	s.schedule(keyed(0, "leased")[0])
+	s.claim(1)
+	requireBackingOff := func(want ...string) {
+		entries, err := s.timers.ListDue(t.Context(), s.pool, timer.Filter{}, timer.DueOptions{})
+		require.NoError(t, err)
+		for _, e := range entries {
+			require.Equal(t, slices.Contains(want, e.Key), e.BackingOff, e.Key)
+			require.Contains(t, s.list(e.Destination, timer.ListOptions{}), e.Entry)
+		}
+		status, err := s.timers.Status(t.Context(), s.pool)
+		require.NoError(t, err)
+		require.EqualValues(t, len(want), status.BackingOff)
+	}
+	requireBackingOff("a", "b", "c")
+	require.Equal(t, timer.TooLate, s.cancel("mail", "b"))
+
+	n, err := s.timers.Resend(t.Context(), s.pool, "mail", "")
+	require.NoError(t, err)
+	require.Equal(t, 2, n)
+	requireBackingOff("c")
+	require.Equal(t, timer.TooLate, s.cancel("mail", "a"))
+	require.Equal(t, "{1,13}", s.ask(s.pool, `SELECT array_agg(attempts ORDER BY key) FROM ladder.outbox WHERE retry_at <= now()`))
+}
+
+func TestResendLeavesALeaseThatBeginsWhileItWaits(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.backingOff("mail", "a", 13)
+	tx := s.open(`SELECT FROM ladder.outbox FOR UPDATE`)
+	var n int
+	finish := s.blockedBy(tx, func() (err error) { n, err = s.timers.Resend(t.Context(), s.pool, "mail", ""); return err })
+	_, err := tx.Exec(t.Context(), s.inSchema(`UPDATE ladder.outbox SET retry_at = clock_timestamp() + interval '30 s'`))
+	require.NoError(t, err)
+	finish()
+	require.Zero(t, n)
+}
+
+func TestTheManualDeletesTimersForAMisspeltExchange(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../docs/reference/timers.md")
+	require.NoError(t, err)
+	statement := regexp.MustCompile(`DELETE FROM ladder\.outbox[^;]+;`).Find(page)
+	s := newSite(t)
+	s.backingOff(timer.ToExchange("evemts", "paid"), "a", 13)
+	s.backingOff(timer.ToExchange("evemts", ""), "b", 13)
+	s.backingOff(timer.ToExchange("evemts2", "paid"), "c", 13)
+	s.backingOff("evemts", "d", 13)
+	s.schedule(timer.Timer{Destination: timer.ToExchange("evemts", "paid"), Key: "leased"})
+	s.claim(1)
+	s.run(string(statement))
+	require.Equal(t, "{c,d,leased}", s.ask(s.pool, `SELECT array_agg(key ORDER BY key) FROM ladder.outbox`))
 }
 
 func TestRelayGivesUpOnTimersThatAreTooLarge(t *testing.T) {

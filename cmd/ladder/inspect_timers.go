@@ -58,11 +58,23 @@ func (c *timersCheck) problems() (all []ops.Finding) {
 		overview.TimersUnsendable: "`ladder timers list --unsendable` shows why.",
 		overview.SchedulesPaused:  "See `ladder timers schedules --stopped`. `ladder timers resume DESTINATION KEY` ends a pause.",
 	}
+	if hint := c.backoffHint(); hint != "" {
+		commands[overview.TimersOverdue] += " " + hint
+	}
 	for _, f := range overview.TimerProblems(c.Overdue, c.Unsendable, c.Paused) {
 		f.Remedy += " " + commands[f.Code]
 		all = append(all, f)
 	}
 	return all
+}
+
+// backoffHint says what to do about timers that wait long for another attempt, if there are any.
+func (c *timersCheck) backoffHint() string {
+	if c == nil || c.Status == nil || c.BackingOff == 0 {
+		return ""
+	}
+	return "Publishing keeps failing for " + pluralize(int(c.BackingOff), "timer") +
+		", and `ladder timers list --until 0s` shows why. Remove the cause, then run `ladder timers resend DESTINATION`."
 }
 
 func (c *timersCheck) unseen() []string {

@@ -54,6 +54,21 @@ func TestInspectChecksTimers(t *testing.T) {
 	assert.NotContains(t, out, "All is well.")
 }
 
+func TestStatusNamesTheRemedyForTimersThatAreBackingOff(t *testing.T) {
+	t.Parallel()
+	s := newTimerFixture(t)
+	s.leaving("reminders", "a", never, 13)
+	s.exec(`UPDATE ladder.outbox SET due = now() - interval '1 h', retry_at = now() + interval '45 min'`)
+	flags, _ := at(t)
+	require.Zero(t, command(t, slices.Concat(flags, []string{"declare"})...).code)
+	status := command(t, slices.Concat(flags, []string{"--schema", s.schema, "--database", s.url, "status"})...)
+	assert.Regexp(t, `(?s)keeps failing for 1 timer.*list --until 0s.*timers resend DESTINATION`, status.out)
+	list := s.do("list", "--until", "0s")
+	assert.Contains(t, list.out, "too large")
+	assert.Contains(t, list.err, "`ladder timers resend reminders`")
+	assert.JSONEq(t, `{"resent": 1}`, s.do("resend", "reminders", "-o", "json").out)
+}
+
 func TestProblemsOfTimers(t *testing.T) {
 	t.Parallel()
 	assert.Empty(t, (&timersCheck{Status: &timer.Status{Overdue: time.Minute}}).problems())

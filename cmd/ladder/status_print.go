@@ -188,6 +188,9 @@ func (s *status) hints(rows statusRows) (hints []string) {
 	if s.Timers == nil {
 		hints = append(hints, timersUnchecked)
 	}
+	if hint := s.Timers.backoffHint(); hint != "" {
+		hints = append(hints, hint)
+	}
 	if next := s.nextCommands(); len(next) > 0 {
 		hints = append(hints, "See "+strings.Join(next, " and ")+".")
 	}

@@ -23,7 +23,7 @@ type timersCommands struct {
 	Schedule timersScheduleCommand `cmd:"" help:"Store timers from JSON lines: all of them or none."`
 	Cancel   timersCancelCommand   `cmd:"" help:"Cancel a timer, or all with a prefix. Their messages are never sent."`
 	Move     timersMoveCommand     `cmd:"" help:"Change when a timer is due, or all with a prefix."`
-	Resend   timersResendCommand   `cmd:"" help:"Make relays try unsendable timers again."`
+	Resend   timersResendCommand   `cmd:"" help:"Make relays try failed timers again now."`
 
 	Schedules timersSchedulesCommand `cmd:"" help:"List schedules and their next runs."`
 	Explain   timersExplainCommand   `cmd:"" help:"Show when a cron expression or an interval would run. It needs no database."`

@@ -320,8 +320,10 @@ type timersResendCommand struct {
 }
 
 func (timersResendCommand) Help() string {
-	return `Remove the cause first, for example by raising a limit. "ladder timers list --unsendable" shows it. The messages keep their
-identifiers. Exits with 1 if there are no such unsendable timers.
+	return `Takes the unsendable timers, and those whose next attempt is over 30 seconds away. Exits with 1 if there are none.
+
+Remove the cause first, for example by raising a limit or declaring an exchange. "ladder timers list --until 0s" shows the errors. The
+messages keep their identifiers.
 
 Examples:
   ladder timers resend reminders
@@ -332,20 +334,28 @@ func (c *timersResendCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 	if err := checkNotBlank("prefix", c.Prefix); err != nil {
 		return err
 	}
-	var n int
+	prefix := optional.OrZero(c.Prefix)
+	selection := timerSelection{Destination: c.Destination, Prefix: &prefix}
+	var n, unsendable int
 	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) (err error) {
-		n, err = timers.Resend(ctx, db, c.Destination, optional.OrZero(c.Prefix))
+		if unsendable, _, err = selection.countUnsendable(ctx, timers, db); err != nil {
+			return err
+		}
+		n, err = timers.Resend(ctx, db, c.Destination, prefix)
 		return err
 	})
 	if err != nil {
 		return err
 	}
 	selected := "the unsendable timers for " + c.Destination
+	if n > unsendable {
+		selected = "the failed timers for " + c.Destination
+	}
 	if c.Prefix != nil {
 		selected += fmt.Sprintf(" whose keys begin with %q", *c.Prefix)
 	}
 	defer flags.recordTimersAction(ctx, timersAction{"resend timers", selected, c.Note, n})
-	text := fmt.Sprintf(`Relays will try %s again. "ladder timers list --unsendable" shows those that fail again.`, pluralize(n, "timer"))
+	text := fmt.Sprintf(`Relays will try %s again. "ladder timers list --until 0s" shows those that fail again.`, pluralize(n, "timer"))
 	if n == 0 {
 		text = fmt.Sprintf("There are no such unsendable timers for %s.", c.Destination)
 	}

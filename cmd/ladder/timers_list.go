@@ -52,13 +52,17 @@ type listedTimer struct {
 // timerBodyBytes is how much of each body a table reads, which is more than [bodyPreview] shows.
 const timerBodyBytes = 2 << 10
 
-// unsendableHint says what to do about timers whose sending has failed for good.
-func unsendableHint(destinations []string) string {
+func resendCommandFor(destinations []string) string {
 	resend := commandline.For("timers resend", destinations[0])
 	if len(destinations) > 1 {
 		resend += " (likewise for the other destinations)"
 	}
-	return "Relays have given up on the unsendable timers. Remove the cause and run " + resend +
+	return resend
+}
+
+// unsendableHint says what to do about timers whose sending has failed for good.
+func unsendableHint(destinations []string) string {
+	return "Relays have given up on the unsendable timers. Remove the cause and run " + resendCommandFor(destinations) +
 		",\nor correct them with `ladder timers schedule`, or delete them with `ladder timers cancel`."
 }
 
@@ -76,6 +80,7 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	}
 	var zones []string      // the zones of the listed times, such as CET and CEST
 	var unsendable []string // the destinations that have unsendable timers
+	var backingOff []string // the destinations that have timers with a long wait for another attempt
 	options := timer.ListOptions{Prefix: c.Prefix, Contains: optional.OrZero(c.Search), Unsendable: c.Unsendable}
 	list := pagedList[timer.Entry, listedTimer]{
 		pluralNoun: "timers", destination: c.Destination, options: options, limit: limit,
@@ -87,6 +92,9 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 			}
 			if e.Unsendable && !slices.Contains(unsendable, destination) {
 				unsendable = append(unsendable, destination)
+			}
+			if e.BackingOff && !slices.Contains(backingOff, destination) {
+				backingOff = append(backingOff, destination)
 			}
 			return listedTimer{Destination: destination, Entry: e}
 		},
@@ -116,6 +124,8 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	case err != nil:
 	case len(unsendable) > 0:
 		printProse(stdio.err, unsendableHint(unsendable))
+	case len(backingOff) > 0:
+		printProse(stdio.err, "Relays wait longer after each failed attempt. If the cause is gone, end the wait with "+resendCommandFor(backingOff)+".")
 	case len(zones) == 0 && !c.Unsendable:
 		printSchedulesHint(ctx, flags, stdio, c.Destination, options)
 	}
