@@ -33,9 +33,10 @@ func (p *relayPool) withIndexScans(ctx context.Context, queue func(*pgx.Batch)) 
 // deletableByKeySQL returns a query for the outbox rows that satisfy isDeletableSQL, and have the
 // destination and key of the named row.
 //
-// The query runs in users' transactions, so it must get an index scan without any setting. The
-// series has one row and the limit is none, but PostgreSQL expects to need a tenth of 1,000 rows.
-// It therefore prefers the index, which needs no sorting, and counts only a tenth of its cost.
+// The query runs in users' transactions, so it must get an index scan without any setting. Neither
+// the series nor the limit changes the result. Subqueries hide their values from the planner, which
+// then assumes 1,000 rows and a limit of 10 %. It therefore prefers the index, which needs no
+// sorting, and counts only a tenth of its cost.
 func deletableByKeySQL(row string) string {
 	return `SELECT message_id, due FROM ladder.outbox, generate_series(1, (SELECT 1))
         WHERE destination = ` + row + `.destination AND key = ` + row + `.key AND ` + isDeletableSQL + `

@@ -165,6 +165,19 @@ func TestScheduleManyIsCheapWhenTheOutboxOutgrowsItsPlan(t *testing.T) {
 	explained.assertCheap("json_to_recordset")
 }
 
+func TestScheduleManyFindsAnUnsendableTimerByItsKey(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.addDeadRows(200)
+	explained := s.explained()
+	for _, inFlight := range []int{0, 10} {
+		s.analyzeOutbox(inFlight)
+		s.unsendable("a", 1)
+		require.True(t, explained.scheduleMany(keyed(time.Hour, "a"))[0].Replaced)
+	}
+	explained.assertCheap("json_to_recordset")
+}
+
 func TestFaultRelayFindsItsRowsByTheirKeys(t *testing.T) {
 	t.Parallel()
 	for _, inFlight := range []int{0, 2} {
