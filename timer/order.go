@@ -2,8 +2,11 @@ package timer
 
 import (
 	"cmp"
+	"fmt"
 	"iter"
 	"slices"
+	"strings"
+	"time"
 )
 
 // When a transaction stores messages without a delay, these messages form a group. A relay claims a
@@ -84,21 +87,18 @@ SELECT member FROM picked WHERE n <= 500 AND head NOT IN (SELECT head FROM cut)`
 }
 
 // splitIntoSequences divides a batch into sequences that can be sent concurrently. The groups'
-// messages for one destination or exchange form one sequence, with the oldest group first. Every
-// other message is a sequence of its own.
+// messages for one destination or exchange form one sequence, with the oldest group first. A timer
+// with a delay is a sequence of its own.
 func splitIntoSequences(batch []claimedTimer) (sequences [][]claimedTimer) {
-	indexes := map[string]int{}
+	indexes := map[sequenceKey]int{}
 	for _, c := range batch {
 		if c.Publishing.MessageId[uuidVersionIndex] == groupUUIDVersion && c.headersErr == nil {
-			target := c.Destination
-			if exchange, _ := splitDestination(c.Destination); exchange != "" {
-				target = ToExchange(exchange, "")
-			}
-			if index, ok := indexes[target]; ok {
+			key := sequenceKeyOf(c)
+			if index, ok := indexes[key]; ok {
 				sequences[index] = append(sequences[index], c)
 				continue
 			}
-			indexes[target] = len(sequences)
+			indexes[key] = len(sequences)
 		}
 		sequences = append(sequences, []claimedTimer{c})
 	}
@@ -110,6 +110,23 @@ func splitIntoSequences(batch []claimedTimer) (sequences [][]claimedTimer) {
 		})
 	}
 	return sequences
+}
+
+type sequenceKey struct {
+	target  string // a destination, or a whole exchange
+	movedTo int64  // the due time if Timers.Move has taken the message out of its group, or else 0
+}
+
+func sequenceKeyOf(c claimedTimer) sequenceKey {
+	key := sequenceKey{target: c.Destination}
+	if exchange, _ := splitDestination(c.Destination); exchange != "" {
+		key.target = ToExchange(exchange, "")
+	}
+	microseconds := fmt.Sprintf("%06d", c.dueMicros%time.Second.Microseconds())
+	if !strings.HasSuffix(c.Publishing.MessageId, microseconds) {
+		key.movedTo = c.dueMicros
+	}
+	return key
 }
 
 // groupBounds yields the start and the end of each group in a sequence.
