@@ -116,7 +116,10 @@ func newConnectionCanWrite(ctx context.Context, config *pgxpool.Config) (writabl
 // makeRoom closes one connection of a full pool, so that the next check can connect. Otherwise a
 // pool that has all the connections that the server allows would stay read-only.
 func makeRoom(ctx context.Context, handle checkablePool) {
-	pool, ok := handle.(*pgxpool.Pool)
+	pool, ok := handle.(interface {
+		Stat() *pgxpool.Stat
+		AcquireFunc(ctx context.Context, f func(*pgxpool.Conn) error) error
+	})
 	if !ok {
 		return
 	}
