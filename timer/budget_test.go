@@ -16,7 +16,7 @@ import (
 func TestBudgetWaitsOnlyForLargeMessages(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		take, wait := timer.NewByteBudget(time.Second)
+		take, wait := timer.NewPunctualBudget()
 		waited := func() time.Duration {
 			began := time.Now()
 			require.NoError(t, wait(t.Context()))

@@ -39,8 +39,8 @@ func PruneHandled(ctx context.Context, t *Timers, pool *pgxpool.Pool) (time.Dura
 // ClaimRetriesSQL returns the statements with which a relay claims from the outbox table.
 func ClaimRetriesSQL(t *Timers) string { return forceIndexScanSQL + ";" + t.inSchema(claimRetriesSQL) }
 
-// NewByteBudget returns the methods of a new byteBudget.
-func NewByteBudget(maxWait time.Duration) (take func(int64) func(), wait func(context.Context) error) {
-	b := newByteBudget(maxWait)
+// NewPunctualBudget returns the methods of a byteBudget for punctual timers.
+func NewPunctualBudget() (take func(int64) func(), wait func(context.Context) error) {
+	b := newByteBudget(maxPunctualWait)
 	return b.take, b.wait
 }
