@@ -126,7 +126,7 @@ func (r *Relay) runDispatcher(ctx context.Context, c claimFunc, budget *byteBudg
 			if !open {
 				return
 			}
-			d.recordOutcomes(recording, first)
+			d.recordOutcomes(recording, d.collectOutcomes(first))
 		}
 	}
 }
@@ -324,14 +324,28 @@ func (d *dispatcher) publish(sequence []claimedTimer) []error {
 	return errs
 }
 
+// collectOutcomes waits for further outcomes, so that one statement can record them all. It stops
+// waiting at batchSize outcomes, because their slots are enough for the next claim.
+func (d *dispatcher) collectOutcomes(first outcome) []outcome {
+	outcomes := []outcome{first}
+	flush := time.After(outcomeFlushDelay)
+	for len(outcomes) < batchSize || len(d.outcomes) > 0 {
+		select {
+		case next, open := <-d.outcomes:
+			if !open {
+				return outcomes
+			}
+			outcomes = append(outcomes, next)
+		case <-flush:
+			return outcomes
+		}
+	}
+	return outcomes
+}
+
 // recordOutcomes writes a batch of outcomes to the database. It deletes confirmed messages from the
 // outbox, and schedules another attempt for the others.
-func (d *dispatcher) recordOutcomes(ctx context.Context, first outcome) {
-	time.Sleep(outcomeFlushDelay)
-	outcomes := []outcome{first}
-	for range len(d.outcomes) {
-		outcomes = append(outcomes, <-d.outcomes)
-	}
+func (d *dispatcher) recordOutcomes(ctx context.Context, outcomes []outcome) {
 	var groups []groupOutcome
 	for _, o := range outcomes {
 		groups = append(groups, o.groups...)

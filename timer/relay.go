@@ -64,7 +64,7 @@ const (
 	databaseTimeout = 10 * time.Second
 	publishTimeout  = 10 * time.Second // how long a claimed message may wait to be written
 
-	// outcomeFlushDelay is how long publish results are collected, to record them with one
+	// outcomeFlushDelay is how long publish results are collected at most, to record them with one
 	// statement.
 	outcomeFlushDelay = 50 * time.Millisecond
 	// timerPollInterval limits the sleep until the next known timer, because an earlier timer can
