@@ -28,20 +28,31 @@ func newByteBudget(maxWait time.Duration) *byteBudget {
 	return &byteBudget{maxWait: maxWait, released: make(chan struct{}, 1)}
 }
 
-// take counts bytes until release is called or maxWait has passed. It never blocks.
-func (b *byteBudget) take(bytes int64) (release func()) {
+// take counts bytes until they are released or maxWait has passed. It never blocks.
+func (b *byteBudget) take(bytes int64) (release func(part int64)) {
 	b.used.Add(bytes)
-	subtract := func() {
-		b.used.Add(-bytes)
+	return releaseWithin(b.maxWait, bytes, func(part int64) {
+		b.used.Add(-part)
 		select {
 		case b.released <- struct{}{}:
 		default:
 		}
-	}
-	expiry := time.AfterFunc(b.maxWait, subtract)
-	return func() {
-		if expiry.Stop() {
-			subtract()
+	})
+}
+
+// releaseWithin returns a function that releases a part of a claim's slots or bytes. After limit,
+// the rest of total is released at once, and the function has no more effect.
+func releaseWithin(limit time.Duration, total int64, release func(int64)) func(part int64) {
+	var left atomic.Int64 // negative if parts have come after the limit
+	left.Store(total)
+	expiry := time.AfterFunc(limit, func() { release(left.Swap(0)) })
+	return func(part int64) {
+		rest := left.Add(-part)
+		if rest >= 0 {
+			release(part)
+		}
+		if rest == 0 {
+			expiry.Stop()
 		}
 	}
 }
@@ -59,9 +70,9 @@ func (b *byteBudget) wait(ctx context.Context) error {
 }
 
 // sizeOf estimates the memory that the bodies and headers of messages take.
-func sizeOf(sequence []claimedTimer) int64 {
+func sizeOf(timers []claimedTimer) int64 {
 	var size int
-	for _, c := range sequence {
+	for _, c := range timers {
 		size += len(c.Publishing.Body)
 		for name, value := range c.Publishing.Headers {
 			text, _ := value.(string)

@@ -198,13 +198,7 @@ func (d *dispatcher) publishDue(ctx context.Context) (claimed int, took time.Dur
 		}
 		took = time.Since(begun)
 		d.slots.Release(int64(batchSize - len(batch)))
-		for _, c := range batch {
-			d.addInFlight(c.Destination, 1)
-		}
-		for _, sequence := range splitIntoSequences(batch) {
-			freeBytes := d.budget.take(sizeOf(sequence))
-			d.senders.Go(func() { d.send(sequence, freeBytes) }) //nolint:contextcheck // sending outlasts ctx too
-		}
+		d.startSending(batch) //nolint:contextcheck // sending outlasts ctx too
 		claimed += rows
 		if err != nil || rows < batchSize {
 			return claimed, took, err
@@ -255,17 +249,36 @@ func collectClaimed(rows pgx.Rows, gotRow func()) ([]claimedTimer, error) {
 	})
 }
 
-// send publishes a sequence, and reports the outcome. After publishTimeout, the sequence makes room
-// for other timers: it frees its slots, and writes no more. It still waits for the confirms of its
-// written messages, which another attempt would duplicate, and then gives back the others.
-func (d *dispatcher) send(sequence []claimedTimer, freeBytes func()) {
+// startSending sends a batch in the background. After publishTimeout, the batch frees its remaining
+// slots, to make room for other timers.
+func (d *dispatcher) startSending(batch []claimedTimer) {
+	if len(batch) == 0 {
+		return
+	}
+	for _, c := range batch {
+		d.addInFlight(c.Destination, 1)
+	}
+	freeSlots := releaseWithin(publishTimeout, int64(len(batch)), d.slots.Release)
+	freeBytes := d.budget.take(sizeOf(batch))
+	for _, sequence := range splitIntoSequences(batch) {
+		size := sizeOf(sequence)
+		free := func() {
+			freeSlots(int64(len(sequence)))
+			freeBytes(size)
+		}
+		d.senders.Go(func() { d.send(sequence, free) })
+	}
+}
+
+// send publishes a sequence, and reports the outcome. After publishTimeout, it writes no more. It
+// still waits for the confirms of its written messages, which another attempt would duplicate, and
+// then gives back the others. free is called when the outcome is recorded.
+func (d *dispatcher) send(sequence []claimedTimer, free func()) {
 	var rows rowKeys
 	for _, c := range sequence {
 		rows.add(c.Destination, c.key, c.Publishing.MessageId)
 	}
 	d.leases.Store(&rows, nil)
-	freeSlots := sync.OnceFunc(func() { d.slots.Release(int64(len(sequence))) })
-	defer time.AfterFunc(publishTimeout, freeSlots).Stop()
 	errs := d.publish(sequence)
 	var groups []groupOutcome
 	for start, end := range groupBounds(sequence) {
@@ -275,8 +288,7 @@ func (d *dispatcher) send(sequence []claimedTimer, freeBytes func()) {
 	}
 	recorded := func() {
 		d.leases.Delete(&rows)
-		freeSlots()
-		freeBytes()
+		free()
 	}
 	d.outcomes <- outcome{groups: groups, recorded: recorded}
 }

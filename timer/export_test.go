@@ -40,7 +40,7 @@ func PruneHandled(ctx context.Context, t *Timers, pool *pgxpool.Pool) (time.Dura
 func ClaimRetriesSQL(t *Timers) string { return forceIndexScanSQL + ";" + t.inSchema(claimRetriesSQL) }
 
 // NewPunctualBudget returns the methods of a byteBudget for punctual timers.
-func NewPunctualBudget() (take func(int64) func(), wait func(context.Context) error) {
+func NewPunctualBudget() (take func(int64) func(int64), wait func(context.Context) error) {
 	b := newByteBudget(maxPunctualWait)
 	return b.take, b.wait
 }
