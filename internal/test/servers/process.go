@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"sync"
@@ -20,7 +21,7 @@ type process struct {
 
 	mu     sync.Mutex
 	leader *exec.Cmd     // nil while the server is stopped
-	exited chan struct{} // closed when the leader has ended
+	exited chan struct{} // closed when all its processes have ended
 }
 
 func (p *process) start(context.Context) error {
@@ -33,20 +34,24 @@ func (p *process) start(context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer log.Close() //nolint:errcheck // the child has its own descriptor
 	cmd := p.program()
-	cmd.Stdout, cmd.Stderr = log, log
+	// Package exec gives a pipe to a writer that is not a file, and Wait then lasts until all
+	// processes that inherited the pipe have ended. Polling the process group would also count
+	// zombies, which stay forever in a container without an init process.
+	cmd.Stdout = struct{ io.Writer }{log}
+	cmd.Stderr = cmd.Stdout
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = new(syscall.SysProcAttr)
 	}
 	cmd.SysProcAttr.Setpgid = true // a signal then reaches all processes that it has started
 	if err := cmd.Start(); err != nil {
-		return err
+		return errors.Join(err, log.Close())
 	}
 	exited := make(chan struct{})
 	go func() {
 		defer close(exited)
 		_ = cmd.Wait() // ended tells the outcome
+		_ = log.Close()
 	}()
 	p.leader, p.exited = cmd, exited
 	return nil
@@ -67,24 +72,12 @@ func (p *process) end(ctx context.Context, sig syscall.Signal) error {
 	if err := syscall.Kill(group, sig); err != nil && !errors.Is(err, syscall.ESRCH) {
 		return err
 	}
-	for !p.gone() {
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("its processes did not end: %w", context.Cause(ctx))
-		case <-time.After(10 * time.Millisecond):
-		}
-	}
-	p.leader = nil
-	return nil
-}
-
-// gone reports whether the leader has ended, and all that it has started.
-func (p *process) gone() bool {
 	select {
 	case <-p.exited:
-		return syscall.Kill(-p.leader.Process.Pid, 0) != nil
-	default:
-		return false
+		p.leader = nil
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("its processes did not end: %w", context.Cause(ctx))
 	}
 }
 
