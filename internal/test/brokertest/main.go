@@ -55,6 +55,7 @@ var errNoMain = errors.New("brokertest: the package's TestMain must call brokert
 // goroutines are left.
 func Main(m *testing.M, opts ...goleak.Option) {
 	mainRuns = true
+	unsetCommandSettings()
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // tests that check a log create their own logger
 	code := m.Run()
 	testserver.ReportSkips(packageName())
