@@ -66,14 +66,14 @@ demo: ## watch messages with all kinds of delays arrive, on a broker that it fin
 	@scripts/ensure-broker
 	@$(WITHBROKER) sh -c '$(GO) run ./examples/quickstart && if [ -t 1 ]; then $(GO) run ./ladderui/example; fi'
 
-# Tests that need a server skip themselves, unless they call brokertest.Quick. The broker is installed while the first tests run.
+# Tests that need a server skip themselves, unless they call brokertest.Quick.
 .PHONY: test
 test: PACKAGES = $(QUICK)
 test: RACE =
 test: ## run the unit tests, the simulation, and the main paths on a real broker that it finds or installs
+	@scripts/ensure-broker
 	@echo '==> 1 of 2: unit tests and the simulation (the first run has to compile them)'
-	@scripts/ensure-broker & GOGC=400 $(GO) test $(filter-out $(QUICK) ./bench/%,$(sort $(TESTED))) $(BUILDARGS) $(TESTFLAGS); \
-		status=$$?; wait $$! && exit $$status
+	@GOGC=400 $(GO) test $(filter-out $(QUICK) ./bench/%,$(sort $(TESTED))) $(BUILDARGS) $(TESTFLAGS)
 	@echo '==> 2 of 2: delays, parking, retries, failures, replay and the command, on a real broker'
 	@$(COMPILE)
 	@$(WITHBROKER) $(GO) test $(PACKAGES) $(BUILDARGS) -p 4 -parallel 4 $(TESTFLAGS)

@@ -22,8 +22,6 @@ command() { [[ $2 == apt-get || -n $INSTALLED && $2 != brew ]]; }
 
 func TestEnsureBrokerChecksTheVersion(t *testing.T) {
 	t.Parallel()
-	script, err := os.ReadFile("../../../scripts/ensure-broker")
-	require.NoError(t, err)
 	const jammy = "3.9.27-0ubuntu0.2"
 	for name, c := range map[string]struct{ user, offered, installed, docker, refusal string }{
 		"old package for root":     {user: "0", offered: jammy, refusal: "apt-get offers RabbitMQ " + jammy + ", but ladder needs 3.10"},
@@ -37,19 +35,63 @@ func TestEnsureBrokerChecksTheVersion(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			calls := filepath.Join(t.TempDir(), "calls")
-			require.NoError(t, os.WriteFile(calls, nil, 0o600))
-			bash := exec.CommandContext(t.Context(), "bash", "-c", fakeDebian+string(script))
-			bash.Env = []string{
-				"PATH=" + os.Getenv("PATH"), "CALLS=" + calls,
-				"USER_ID=" + c.user, "OFFERED=" + c.offered, "INSTALLED=" + c.installed, "DOCKER=" + c.docker,
-			}
-			out, err := bash.CombinedOutput()
+			out, calls, err := ensure(t, "ensure-broker", fakeDebian,
+				"USER_ID="+c.user, "OFFERED="+c.offered, "INSTALLED="+c.installed, "DOCKER="+c.docker)
 			assert.Equal(t, c.refusal != "", err != nil, "%v: %s", err, out)
-			assert.Contains(t, string(out), c.refusal)
-			called, err := os.ReadFile(calls)
-			require.NoError(t, err)
-			assert.NotContains(t, string(called), "install")
+			assert.Contains(t, out, c.refusal)
+			assert.NotContains(t, calls, "install")
 		})
 	}
+}
+
+// fakeUser is an ordinary user of a Debian that has sudo, but no RabbitMQ until sudo has installed it.
+const fakeUser = fakeDebian + `
+USER_ID=1000 OFFERED=4.0.5-6 INSTALLED= DOCKER=no
+command() { [[ $2 == apt-get || $2 == sudo || -n $INSTALLED ]]; }
+sudo() {
+	echo "sudo $*" >>"$CALLS"
+	if [[ $* == *--install ]]; then INSTALLED=$OFFERED; fi
+	[[ $SUDO == allowed ]]
+}
+`
+
+func TestEnsureBrokerInstallsThroughSudo(t *testing.T) {
+	t.Parallel()
+	out, calls, err := ensure(t, "ensure-broker", fakeUser, "SUDO=allowed")
+	require.NoError(t, err, out)
+	assert.Contains(t, out, "the package rabbitmq-server")
+	assert.Equal(t, "sudo -n true\nsudo -n scripts/ensure-broker --install\n", calls)
+}
+
+func TestEnsureBrokerEndsWithAdviceIfSudoNeedsAPassword(t *testing.T) {
+	t.Parallel()
+	out, calls, err := ensure(t, "ensure-broker", fakeUser, "SUDO=refused")
+	require.Error(t, err)
+	assert.Regexp(t, `needs a terminal.*sudo scripts/ensure-broker.*\n$`, out)
+	assert.Equal(t, "sudo -n true\n", calls)
+}
+
+func TestAPullShowsItsProgress(t *testing.T) {
+	t.Parallel()
+	const fakeDocker = `docker() { echo "output of $*"; [[ $1 != image ]]; }`
+	for _, script := range []string{"ensure-broker", "ensure-postgres"} {
+		out, _, err := ensure(t, script, fakeDocker, "LADDER_BROKER=docker", "LADDER_POSTGRES=docker")
+		require.NoError(t, err, out)
+		assert.Regexp(t, `output of pull (rabbitmq|postgres):`, out)
+	}
+}
+
+// ensure runs one of the repository's scripts without a terminal, after the shell code in fakes. It
+// returns the script's output, and the calls that the fakes have recorded.
+func ensure(t *testing.T, script, fakes string, variables ...string) (out, calls string, err error) {
+	t.Helper()
+	callsFile := filepath.Join(t.TempDir(), "calls")
+	require.NoError(t, os.WriteFile(callsFile, nil, 0o600))
+	bash := exec.CommandContext(t.Context(), "bash", "-c", fakes+"\n"+`source "$0"`, "scripts/"+script)
+	bash.Dir = "../../.."
+	bash.Env = append([]string{"PATH=" + os.Getenv("PATH"), "CALLS=" + callsFile}, variables...)
+	printed, failure := bash.CombinedOutput()
+	called, err := os.ReadFile(callsFile)
+	require.NoError(t, err)
+	return string(printed), string(called), failure
 }
