@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/alecthomas/kong"
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -144,4 +145,25 @@ func TestDeclareWarnsOfArgumentsThatHaveNoEffect(t *testing.T) {
 	defer o.Close()
 	require.NoError(t, o.Declare(t.Context(), ops.ConsumerObjects{Queue: "inbox", Arguments: map[string]any{"x-max-length": int64(5)}}))
 	assert.Contains(t, logged.String(), `other arguments" queue=inbox`)
+}
+
+func TestDeclareKeepsTheQueuesOfAUser(t *testing.T) {
+	t.Parallel()
+	flags, _ := at(t)
+	l, err := ladder.New(ladder.Config{Levels: 5, Unit: 100 * time.Millisecond})
+	require.NoError(t, err)
+	r := command(t, append(flags, "declare", "-o", "json",
+		"--user", `comma=Shop.Placed\, Shop_billing,mailer`,
+		"--user", `backslash=shop\orders,,`,
+		"--user", "twice=orders", "--user", "twice=mailer,orders")...)
+	require.Equal(t, exitOK, r.code, r.err)
+	var printed struct {
+		Permissions map[string]ops.Permissions `json:"permissions"`
+	}
+	require.NoError(t, json.Unmarshal([]byte(r.out), &printed))
+	assert.Equal(t, map[string]ops.Permissions{
+		"comma":     ops.ConsumerPermissions(l, []string{"Shop.Placed, Shop_billing", "mailer"}, true),
+		"backslash": ops.ConsumerPermissions(l, []string{`shop\orders`}, true),
+		"twice":     ops.ConsumerPermissions(l, []string{"orders", "mailer"}, true),
+	}, printed.Permissions)
 }
