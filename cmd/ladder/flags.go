@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -52,7 +51,7 @@ type ladderFlags struct {
 	URL           []string      `help:"AMQP URLs of the broker or of a cluster's nodes, with user, password and virtual host." default:"amqp://guest:guest@localhost:5672/" placeholder:"URL" env:"LADDER_URL,LADDER_AMQP_URL" group:"The broker"`
 	ManagementURL string        `help:"URL of the management API, with user and password. Most checks need it." placeholder:"URL" env:"LADDER_MANAGEMENT_URL" group:"The broker"`
 	CA            string        `help:"PEM file with the CA certificates for amqps and https URLs. With it, amqp and http URLs are refused. Default: the system's certificates." placeholder:"FILE" type:"existingfile" env:"LADDER_CA" group:"The broker"`
-	Cert          string        `help:"PEM file with a client certificate." placeholder:"FILE" type:"existingfile" and:"cert" env:"LADDER_CERT" group:"The broker"`
+	Cert          string        `help:"PEM file with a client certificate. Each new connection reads it again." placeholder:"FILE" type:"existingfile" and:"cert" env:"LADDER_CERT" group:"The broker"`
 	Key           string        `help:"PEM file with the private key of --cert." placeholder:"FILE" type:"existingfile" and:"cert" env:"LADDER_KEY" group:"The broker"`
 	Timeout       time.Duration `help:"How long to wait for an answer from the broker or the database." default:"30s" env:"LADDER_TIMEOUT" group:"The broker"`
 
@@ -122,62 +121,18 @@ func (f *ladderFlags) ladder() (*ladder.Ladder, error) {
 	})
 }
 
-// tlsConfig loads --ca, --cert and --key. Without them, the configuration is nil.
-func (f *ladderFlags) tlsConfig() (*tls.Config, error) {
-	if f.CA == "" && f.Cert == "" {
-		return nil, nil //nolint:nilnil // nil is the default configuration
-	}
-	config := &tls.Config{MinVersion: tls.VersionTLS12}
-	if f.CA != "" {
-		text, err := f.readPEM("--ca", f.CA)
-		if err != nil {
-			return nil, err
-		}
-		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(text) {
-			return nil, fmt.Errorf("%w: --ca %s: the file has no certificate", errUsage, f.CA)
-		}
-	}
-	if f.Cert != "" {
-		cert, certErr := f.readPEM("--cert", f.Cert)
-		key, keyErr := f.readPEM("--key", f.Key)
-		if err := cmp.Or(certErr, keyErr); err != nil {
-			return nil, err
-		}
-		pair, err := tls.X509KeyPair(cert, key)
-		if err != nil {
-			return nil, fmt.Errorf("%w: --cert %s, --key %s: %w", errUsage, f.Cert, f.Key, err)
-		}
-		config.Certificates = []tls.Certificate{pair}
-	}
-	return config, nil
-}
-
-func (f *ladderFlags) readPEM(flag, path string) ([]byte, error) {
-	text, err := readFile(f.done, path, maxPEMBytes)
-	if errors.Is(err, errInterrupted) { // a command can connect after it has changed something
-		return nil, fmt.Errorf("interrupted while reading %s %s", flag, path)
-	}
-	// An unreadable file is a usage error (exit code 2). An unreadable --ca keeps exit code 4,
-	// because existing scripts may rely on that code.
-	if err != nil && (flag != "--ca" || errors.As(err, new(tooLargeError))) {
-		err = fmt.Errorf("%w: %s %s: %w", errUsage, flag, path, err)
-	}
-	return text, err
-}
-
 // operator returns the client through which commands work on the broker. The caller must close it.
 func (f *ladderFlags) operator(change ...func(*ops.Config)) (*ops.Operator, *ladder.Ladder, error) {
 	l, err := f.ladder()
 	if err != nil {
 		return nil, nil, err
 	}
-	connection, err := f.connection()
+	connection, managementTLS, err := f.connection()
 	if err != nil {
 		return nil, nil, err
 	}
 	config := ops.Config{
-		Ladder: l, Connection: connection, ManagementURL: f.ManagementURL, ManagementTLS: connection.TLS, FailedQueues: f.FailedQueues,
+		Ladder: l, Connection: connection, ManagementURL: f.ManagementURL, ManagementTLS: managementTLS, FailedQueues: f.FailedQueues,
 	}
 	for _, c := range change {
 		c(&config)
@@ -232,22 +187,28 @@ func (f *ladderFlags) vhost() (string, error) {
 	return uri.Vhost, nil
 }
 
-func (f *ladderFlags) connection() (*ladder.Connection, error) {
+// connection returns the settings for the broker, and the TLS configuration for its management API.
+// They are loaded together, because a certificate in a pipe can be read only once.
+func (f *ladderFlags) connection() (*ladder.Connection, *tls.Config, error) {
 	if f.Timeout < 0 {
-		return nil, fmt.Errorf("%w: --timeout %s: must not be negative", errUsage, f.Timeout)
+		return nil, nil, fmt.Errorf("%w: --timeout %s: must not be negative", errUsage, f.Timeout)
 	}
-	secure, err := f.tlsConfig()
+	ofFlags, err := f.tlsConfig()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
+	}
+	urls, secure, err := f.brokerTLS(ofFlags)
+	if err != nil {
+		return nil, nil, err
 	}
 	c := &ladder.Connection{
-		URLs: f.URL, Name: "ladder command", TLS: secure, DialTimeout: f.Timeout, SetupTimeout: f.Timeout,
+		URLs: urls, Name: "ladder command", TLS: secure, DialTimeout: f.Timeout, SetupTimeout: f.Timeout,
 		Logger: slog.New(slog.DiscardHandler), // the command prints the error
 	}
 	if f.connectionHook != nil {
 		c = f.connectionHook(c)
 	}
-	return c, nil
+	return c, ofFlags, nil
 }
 
 // brokerLocation describes the virtual host and the hosts of --url, for output. The URLs must be

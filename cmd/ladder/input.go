@@ -87,7 +87,7 @@ func interruptibly[T any](done <-chan struct{}, read func() (T, error)) (T, erro
 // readFile reads a file. Closing done ends the wait for a pipe or a terminal. A regular file is
 // read even then, because an interrupted command needs its certificates to write to the journal.
 func readFile(done <-chan struct{}, path string, limit int) ([]byte, error) {
-	if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
+	if isRegularFile(path) {
 		done = nil
 	}
 	return interruptibly(done, func() ([]byte, error) {
@@ -98,6 +98,11 @@ func readFile(done <-chan struct{}, path string, limit int) ([]byte, error) {
 		defer func() { _ = file.Close() }()
 		return readAll(file, limit)
 	})
+}
+
+func isRegularFile(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().IsRegular()
 }
 
 // readInput is like readFile, but reads the standard input if path is "-".

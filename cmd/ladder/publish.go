@@ -77,7 +77,7 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	if message.MessageId == "" {
 		message.MessageId = rand.Text()
 	}
-	connection, err := flags.connection()
+	connection, _, err := flags.connection()
 	if err != nil {
 		return err
 	}

@@ -78,7 +78,7 @@ func CheckURL(url string, withTLS bool) error {
 		return errors.New("is not an AMQP URL (amqp://user:password@host:port/vhost, reserved characters percent-encoded); it is not quoted here because it may contain a password")
 	}
 	if uri.Scheme == "amqp" && (withTLS || uri.CACertFile+uri.CertFile+uri.KeyFile+uri.ServerName != "") {
-		return errors.New("begins with amqp, which is plain text, but certificates are configured: use amqps, or name the certificates in the URL that needs them (?cacertfile=ca.pem)")
+		return errors.New("begins with amqp, which is plain text, but certificates are configured: use amqps, or name the certificates only in amqps URLs (?cacertfile=ca.pem)")
 	}
 	if heartbeat := parsed.Query().Get("heartbeat"); heartbeat != "" {
 		if seconds, err := strconv.Atoi(heartbeat); err != nil || seconds < 1 {

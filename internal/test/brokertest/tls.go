@@ -17,11 +17,30 @@ func OverTLS(tb testing.TB, target string) (string, *x509.Certificate) {
 	tb.Helper()
 	server := httptest.NewTLSServer(nil)
 	defer server.Close()
+	config := &tls.Config{Certificates: server.TLS.Certificates, MinVersion: tls.VersionTLS12}
+	return terminateTLS(tb, target, config).String(), server.Certificate()
+}
+
+// OverTLS puts a TLS listener in front of an AMQP or HTTP URL, until the test ends. The listener's
+// certificate is for serverName, and the URL that OverTLS returns has the host localhost.
+func (a *Authority) OverTLS(target, serverName string, clients tls.ClientAuthType) string {
+	u := terminateTLS(a.tb, target, &tls.Config{
+		Certificates: []tls.Certificate{a.Issue(serverName)},
+		ClientAuth:   clients,
+		ClientCAs:    a.Pool(),
+		MinVersion:   tls.VersionTLS12,
+	})
+	u.Host = net.JoinHostPort("localhost", u.Port())
+	return u.String()
+}
+
+func terminateTLS(tb testing.TB, target string, config *tls.Config) *url.URL {
+	tb.Helper()
 	u, err := url.Parse(target)
 	if err != nil {
 		tb.Fatal("brokertest: the target is not a URL") // the parser's error would show the password
 	}
-	listener, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: server.TLS.Certificates, MinVersion: tls.VersionTLS12})
+	listener, err := tls.Listen("tcp", "127.0.0.1:0", config)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -42,8 +61,9 @@ func OverTLS(tb testing.TB, target string) (string, *x509.Certificate) {
 			serving.Go(func() { Forward(client, broker) })
 		}
 	})
-	u.Scheme, u.Host = "amqps", listener.Addr().String()
-	return u.String(), server.Certificate()
+	u.Scheme += "s"
+	u.Host = listener.Addr().String()
+	return u
 }
 
 // Forward copies bytes between a client and an address until one side closes.
