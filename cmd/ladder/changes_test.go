@@ -516,7 +516,7 @@ func TestFaultLongChangeMovesToAnotherBroker(t *testing.T) {
 		require.NoError(t, from.publisher.PublishDelayed(t.Context(), "reminder", delay, amqp.Publishing{Body: from.expect("reminder", 1, 2)}))
 	}
 	stopOldPublisher()
-	from.follow(from.recipe("Move to another broker")[0], "--to-url", to.address, "--to-management-url", brokertest.For(t).Broker.ManagementURL())
+	from.follow(from.recipeIn("reference/ladders.md", "Move to another broker")[0], "--to-url", to.address, "--to-management-url", brokertest.For(t).Broker.ManagementURL())
 	stopPublisher()
 	to.hurry("mailer")
 	to.awaitAll()

@@ -38,7 +38,8 @@ var builtImage struct {
 	name string
 }
 
-// image returns the name of an image that is built as docs/install.md says. That needs no registry.
+// image returns the name of an image that is built as docs/reference/command.md says. That needs no
+// registry.
 func image(t *testing.T) string {
 	t.Helper()
 	archive := filepath.Join(archives(t), linuxArchive)

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// testsOfMishaps has the tests of each row in the table of docs/operations.md, in the same order.
+// testsOfMishaps has the tests of each row in docs/reference/mishaps.md, in the same order.
 var testsOfMishaps = []string{
 	// Handlers fail, and there is no journal.
 	"TestFailingHandlersAreNotWell",
@@ -75,7 +75,7 @@ func TestMishapsHaveTestsAndQuoteTheProduct(t *testing.T) {
 			product.WriteString(source)
 		}
 	}
-	rows := regexp.MustCompile(`(?m)^\| .*`).FindAllString(read(t, "docs/operations.md"), -1)[1:]
+	rows := regexp.MustCompile(`(?m)^\| .*`).FindAllString(read(t, "docs/reference/mishaps.md"), -1)[1:]
 	require.Len(t, rows, len(testsOfMishaps))
 	quotes := regexp.MustCompile("`(.+?)`")
 	for i, row := range rows {

@@ -22,7 +22,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// The code of docs/plugin.md.
+// The code of docs/plugin.md, and the handler for x-delay in docs/reference/exchanges.md.
 
 func TestPluginBeforeAndAfter(t *testing.T) {
 	t.Parallel()

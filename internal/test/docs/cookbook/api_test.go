@@ -67,8 +67,7 @@ func invoices(rabbit *ladder.Connection) ladder.ConsumerConfig {
 }
 
 func webhooks(rabbit *ladder.Connection) ladder.ConsumerConfig {
-	// docs: begin
-	config := ladder.ConsumerConfig{
+	return ladder.ConsumerConfig{
 		Connection:   rabbit,
 		Queue:        "webhooks",
 		Destinations: []string{"webhook"},
@@ -79,8 +78,6 @@ func webhooks(rabbit *ladder.Connection) ladder.ConsumerConfig {
 		MaxAge:         24 * time.Hour,
 		Retry:          ladder.ExponentialBackoff{MaxAttempts: -1, Max: 5 * time.Minute}, // MaxAge ends the retries
 	}
-	// docs: end
-	return config
 }
 
 func notify(ctx context.Context, publisher *ladder.Publisher, customer string, event []byte) error {

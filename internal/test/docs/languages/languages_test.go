@@ -26,7 +26,11 @@ import (
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
 
-const page = "../../../../docs/languages.md"
+const (
+	page = "../../../../docs/languages.md"
+	// wirePage has the function that publishes to an exchange.
+	wirePage = "../../../../docs/reference/wire.md"
+)
 
 func newLadder(t *testing.T, config ladder.Config) *ladder.Ladder {
 	t.Helper()

@@ -145,7 +145,7 @@ func (lang language) requireInstalled(t *testing.T) {
 // code returns the page's code with its three constants changed for a ladder.
 func (lang language) code(t *testing.T, l *ladder.Ladder) string {
 	t.Helper()
-	blocks := regexp.MustCompile("(?s)```"+lang.name+"\n(.*?)```").FindAllStringSubmatch(read(t, page), -1)
+	blocks := regexp.MustCompile("(?s)```"+lang.name+"\n(.*?)```").FindAllStringSubmatch(read(t, page)+read(t, wirePage), -1)
 	var joined strings.Builder
 	for _, block := range blocks {
 		joined.WriteString(block[1])

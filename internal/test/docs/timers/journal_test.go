@@ -16,7 +16,7 @@ import (
 	"github.com/rabbitladder/ladder/timer/timertest"
 )
 
-// A webhooks service retries through timers, as docs/journal.md shows.
+// A webhooks service retries through timers, as docs/reference/timers.md shows.
 type webhooks struct {
 	timers *timer.Timers
 	pool   timer.DB
