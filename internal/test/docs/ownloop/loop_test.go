@@ -45,7 +45,7 @@ var policy = ladder.FixedSteps{time.Second, time.Minute, time.Hour} // three ret
 func retry(ctx context.Context, publisher *ladder.Publisher, d *ladder.Delivery, cause error) error {
 	next := d.Publishing()     // its Headers are never nil
 	next.Priority = d.Priority // omit this on RabbitMQ 4.0 to 4.2, where the publisher refuses a priority
-	failures, _ := d.Headers["billing-failures"].(int64)
+	failures, _ := d.Headers["billing-failures"].(int32)
 	if delay, again := policy.Next(int(failures)+1, cause); again {
 		next.Headers["billing-failures"] = failures + 1
 		return publisher.PublishDelayed(ctx, "billing.retry", delay, next)
