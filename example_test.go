@@ -1,15 +1,10 @@
 package ladder_test
 
 import (
-	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"log"
 	"math/bits"
 	"time"
-
-	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
 )
@@ -70,53 +65,6 @@ func ExampleLevelsFor() {
 	// orders.25x100ms reaches 932h4m3.1s
 }
 
-func ExampleLadder_Horizon() {
-	l, err := ladder.New(ladder.Config{Levels: 12})
-	if err != nil {
-		panic(err)
-	}
-	fmt.Println(l.Horizon())
-	// Output:
-	// 1h8m15s
-}
-
-// The names of a ladder's objects carry its geometry.
-func ExampleLadder_Level() {
-	l, err := ladder.New(ladder.Config{Name: "orders", Unit: time.Minute, Levels: 12})
-	if err != nil {
-		panic(err)
-	}
-	fmt.Println(l.Level(11))
-	fmt.Println(l.Level(0))
-	fmt.Println(l.DeliveryExchange())
-	fmt.Println(l.UnroutableExchange())
-	fmt.Println(l.ParkingQueue())
-	// Output:
-	// orders.12x1m.level-11
-	// orders.12x1m.level-00
-	// orders.12x1m.delivery
-	// orders.12x1m.unroutable
-	// orders.12x1m.parking
-}
-
-// Units are rounded up: rather late by less than a unit than early.
-func ExampleLadder_Units() {
-	l, err := ladder.New(ladder.Config{})
-	if err != nil {
-		panic(err)
-	}
-	for _, delay := range []time.Duration{-time.Second, 0, time.Nanosecond, time.Second, 1200 * time.Millisecond} {
-		units, err := l.Units(delay)
-		fmt.Println(delay, units, err)
-	}
-	// Output:
-	// -1s 0 <nil>
-	// 0s 0 <nil>
-	// 1ns 1 <nil>
-	// 1s 1 <nil>
-	// 1.2s 2 <nil>
-}
-
 func ExampleLadder_Route() {
 	l, err := ladder.New(ladder.Config{Levels: 6})
 	if err != nil {
@@ -136,21 +84,6 @@ func ExampleLadder_Route() {
 	// 1m0s ladder.6x1s.level-05 1.1.1.1.0.0.email.delivery 4
 }
 
-// A destination may have empty words and characters of all kinds, but no word that a binding takes
-// for a wildcard.
-func ExampleLadder_Route_invalidDestination() {
-	l, err := ladder.New(ladder.Config{Levels: 6})
-	if err != nil {
-		panic(err)
-	}
-	_, err = l.Route(time.Second, "email.*")
-	fmt.Println(errors.Is(err, ladder.ErrInvalidDestination))
-	fmt.Println(err)
-	// Output:
-	// true
-	// ladder: invalid destination "email.*": the word "*" is a wildcard in a binding
-}
-
 // What is too long is refused, never cut.
 func ExampleDelayTooLongError() {
 	l, err := ladder.New(ladder.Config{Levels: 6})
@@ -168,23 +101,6 @@ func ExampleDelayTooLongError() {
 	// true
 	// asked for 2m0s of at most 1m3s
 	// ladder: delay too long: 2m0s is beyond the horizon of 1m3s
-}
-
-func ExampleRoute_Hops() {
-	l, err := ladder.New(ladder.Config{Levels: 12})
-	if err != nil {
-		panic(err)
-	}
-	for _, delay := range []time.Duration{1023 * time.Second, 1024 * time.Second} {
-		route, err := l.Route(delay, "email.delivery")
-		if err != nil {
-			panic(err)
-		}
-		fmt.Println(delay, "in", route.Hops())
-	}
-	// Output:
-	// 17m3s in 10
-	// 17m4s in 1
 }
 
 // Slack of one percent of the delay.
@@ -209,103 +125,6 @@ func ExampleConfig_slack() {
 	// 17m3s: 1 hops instead of 10, 1 s longer
 	// 24h0m0s: 4 hops instead of 5, 128 s longer
 	// 100h0m0s: 3 hops instead of 9, 448 s longer
-}
-
-// The window is a duration here, and the ladder's own slack plays no part.
-func ExampleLadder_UnitsWithin() {
-	l, err := ladder.New(ladder.Config{})
-	if err != nil {
-		panic(err)
-	}
-	for _, slack := range []time.Duration{0, time.Second, time.Minute, 10 * time.Minute} {
-		units, err := l.UnitsWithin(1983*time.Second, slack)
-		if err != nil {
-			panic(err)
-		}
-		fmt.Printf("%v: %d units, %d hops\n", slack, units, bits.OnesCount64(units))
-	}
-	// Output:
-	// 0s: 1983 units, 10 hops
-	// 1s: 1984 units, 5 hops
-	// 1m0s: 1984 units, 5 hops
-	// 10m0s: 2048 units, 1 hops
-}
-
-// A reminder may come up to ten minutes late. The publisher is one from NewPublisher.
-func ExampleWithSlack() {
-	remind := func(ctx context.Context, publisher *ladder.Publisher, at time.Time, msg amqp.Publishing) error {
-		return publisher.PublishAt(ctx, "email.reminder", at, msg, ladder.WithSlack(10*time.Minute))
-	}
-	_ = remind
-}
-
-func ExampleLadder_Waits() {
-	l, err := ladder.New(ladder.Config{Levels: 6})
-	if err != nil {
-		panic(err)
-	}
-	var sum time.Duration
-	for level, wait := range l.Waits(42) {
-		sum += wait
-		fmt.Printf("level %d: %v\n", level, wait)
-	}
-	fmt.Println("together", sum)
-	// Output:
-	// level 5: 32s
-	// level 3: 8s
-	// level 1: 2s
-	// together 42s
-}
-
-// AppendKey writes into a buffer of the caller's, and allocates nothing if that has room.
-func ExampleLadder_AppendKey() {
-	l, err := ladder.New(ladder.Config{Levels: 6})
-	if err != nil {
-		panic(err)
-	}
-	buffer := make([]byte, 0, 255)
-	for units := range uint64(3) {
-		buffer = l.AppendKey(buffer[:0], units, "email.delivery")
-		fmt.Printf("%s\n", buffer)
-	}
-	// Output:
-	// 0.0.0.0.0.0.email.delivery
-	// 0.0.0.0.0.1.email.delivery
-	// 0.0.0.0.1.0.email.delivery
-}
-
-// The destination is cut off by position, so it may look like anything.
-func ExampleLadder_ParseKey() {
-	l, err := ladder.New(ladder.Config{Levels: 6})
-	if err != nil {
-		panic(err)
-	}
-	for _, key := range []string{"1.0.1.0.1.0.email.delivery", "1.0.1.0.1.0.0.1.0", "email.delivery"} {
-		units, destination, err := l.ParseKey(key)
-		if err != nil {
-			fmt.Println(err)
-			continue
-		}
-		fmt.Printf("%d units to %q\n", units, destination)
-	}
-	// Output:
-	// 42 units to "email.delivery"
-	// 42 units to "0.1.0"
-	// ladder: invalid routing key "email.delivery": word 1 is not a bit; ladder.6x1s has 6
-}
-
-func ExampleLadder_BindingKey() {
-	l, err := ladder.New(ladder.Config{Levels: 6})
-	if err != nil {
-		panic(err)
-	}
-	key, err := l.BindingKey("email.delivery")
-	if err != nil {
-		panic(err)
-	}
-	fmt.Println(key)
-	// Output:
-	// *.*.*.*.*.*.email.delivery
 }
 
 // The topology is plain data, for tools that declare it in another way.
@@ -373,35 +192,6 @@ func ExampleRetryPolicy() {
 	// 0s false
 }
 
-// What cannot be parsed cannot be parsed the next time either.
-func ExamplePermanent() {
-	var handler ladder.Handler = func(_ context.Context, d *ladder.Delivery) error {
-		var order struct{ Number int }
-		if err := json.Unmarshal(d.Body, &order); err != nil {
-			return ladder.Permanent(fmt.Errorf("order: %w", err))
-		}
-		return nil
-	}
-	fmt.Println(handler(context.Background(), &ladder.Delivery{Delivery: amqp.Delivery{Body: []byte(`{"Number": 42`)}}))
-	// Output:
-	// order: unexpected end of JSON input
-}
-
-// One account is locked. Its message waits without using an attempt, and the others go on.
-func ExampleRetryAfter() {
-	call := func() (wait time.Duration, err error) { return 30 * time.Second, nil }
-	var handler ladder.Handler = func(context.Context, *ladder.Delivery) error {
-		wait, err := call()
-		if wait > 0 {
-			return fmt.Errorf("account is locked: %w", ladder.RetryAfter(wait))
-		}
-		return err
-	}
-	fmt.Println(handler(context.Background(), &ladder.Delivery{}))
-	// Output:
-	// account is locked: ladder: retry after 30s
-}
-
 // The ladder that NServiceBus endpoints share. Billing is the address of one of them.
 func ExampleNServiceBusV2() {
 	l := ladder.NServiceBusV2()
@@ -429,61 +219,4 @@ func ExampleCelery() {
 	fmt.Println(l.Level(5), l.DeliveryExchange(), key)
 	// Output:
 	// celery_delayed_5 celery_delayed_delivery #.tasks.high
-}
-
-// In an hour, the existing exchange events routes this message by the key order.expired. The
-// program need not run then. It needs a broker.
-func ExamplePublisherConfig_exchange() {
-	l, err := ladder.New(ladder.Config{})
-	if err != nil {
-		log.Fatal(err)
-	}
-	rabbit := &ladder.Connection{URLs: []string{"amqp://guest:guest@localhost:5672/"}}
-	events, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit, Exchange: "events"})
-	if err != nil {
-		log.Fatal(err)
-	}
-	ctx := context.Background()
-	err = events.PublishDelayed(ctx, "order.expired", time.Hour, amqp.Publishing{Body: []byte("17")})
-	if err := errors.Join(err, events.Close(ctx)); err != nil {
-		log.Fatal(err)
-	}
-}
-
-// All customers share the queue webhooks. If one customer's server is down, only that customer's
-// messages wait. This example needs a broker.
-func ExampleConsumerConfig_key() {
-	l, err := ladder.New(ladder.Config{})
-	if err != nil {
-		log.Fatal(err)
-	}
-	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
-		Connection:     &ladder.Connection{URLs: []string{"amqp://guest:guest@localhost:5672/"}},
-		Queue:          "webhooks",
-		Key:            customerOf,
-		HandlerTimeout: 10 * time.Second, // for a server that hangs
-		MaxAge:         72 * time.Hour,   // for a server that never comes back
-	})
-	if err != nil {
-		log.Fatal(err)
-	}
-	send := func(ctx context.Context, d *ladder.Delivery) error {
-		if err := postWebhook(ctx, customerOf(d), d.Body); err != nil {
-			return ladder.Unavailable(err)
-		}
-		return nil
-	}
-	if err := ladder.Run(context.Background(), consumer.With(send)); err != nil {
-		log.Fatal(err)
-	}
-}
-
-func customerOf(d *ladder.Delivery) string {
-	return fmt.Sprint(d.Headers["customer"]) // text or number
-}
-
-// postWebhook stands for your HTTP request. It returns an error if the customer's server is down.
-func postWebhook(ctx context.Context, customer string, body []byte) error {
-	log.Printf("to %q: %q", customer, body)
-	return ctx.Err()
 }

@@ -235,3 +235,9 @@ func TestRetriesOfWhatNServiceBusHasRetried(t *testing.T) {
 		assert.Equal(t, []time.Duration{first, first + time.Minute, first + time.Minute + time.Hour}, handler.instants())
 	})
 }
+
+// go test can't run the package's example, which needs a *testing.T.
+func TestExample(t *testing.T) {
+	t.Parallel()
+	checkReminder(t)
+}
