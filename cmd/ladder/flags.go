@@ -193,11 +193,11 @@ func (f *ladderFlags) connection() (*ladder.Connection, *tls.Config, error) {
 	if f.Timeout < 0 {
 		return nil, nil, fmt.Errorf("%w: --timeout %s: must not be negative", errUsage, f.Timeout)
 	}
-	ofFlags, err := f.tlsConfig()
+	flagConfig, err := f.tlsConfig()
 	if err != nil {
 		return nil, nil, err
 	}
-	urls, secure, err := f.brokerTLS(ofFlags)
+	urls, secure, err := f.brokerTLS(flagConfig)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -208,7 +208,7 @@ func (f *ladderFlags) connection() (*ladder.Connection, *tls.Config, error) {
 	if f.connectionHook != nil {
 		c = f.connectionHook(c)
 	}
-	return c, ofFlags, nil
+	return c, flagConfig, nil
 }
 
 // brokerLocation describes the virtual host and the hosts of --url, for output. The URLs must be

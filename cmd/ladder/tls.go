@@ -40,15 +40,15 @@ func (f *ladderFlags) tlsConfig() (config *tls.Config, err error) {
 // brokerTLS returns the URLs and the TLS configuration for a Connection. It combines the result of
 // tlsConfig with the URLs' parameters, which Connection.TLS would otherwise replace. Where both have
 // a setting, the flag wins.
-func (f *ladderFlags) brokerTLS(ofFlags *tls.Config) (urls []string, config *tls.Config, err error) {
-	if ofFlags == nil || len(f.URL) == 0 {
-		return f.URL, ofFlags, nil
+func (f *ladderFlags) brokerTLS(flagConfig *tls.Config) (urls []string, config *tls.Config, err error) {
+	if flagConfig == nil || len(f.URL) == 0 {
+		return f.URL, flagConfig, nil
 	}
 	var ofURLs []tlsParameters
 	for _, address := range f.URL {
 		uri, err := amqp.ParseURI(address)
 		if err != nil || redact.Mangled(address) || redact.IsList(address) {
-			return f.URL, ofFlags, nil //nolint:nilerr // the Connection reports it, without the password
+			return f.URL, flagConfig, nil //nolint:nilerr // the Connection reports it, without the password
 		}
 		if uri.Scheme == "amqp" {
 			return nil, nil, errPlainBroker
@@ -60,12 +60,13 @@ func (f *ladderFlags) brokerTLS(ofFlags *tls.Config) (urls []string, config *tls
 		urls, err = f.urlsWithTLSFlags()
 		return urls, nil, err
 	}
-	config, err = f.withParameters(ofFlags, ofURLs[0])
+	config, err = f.withParameters(flagConfig, ofURLs[0])
 	return f.URL, config, err
 }
 
 var errPlainBroker = fmt.Errorf("%w: a URL begins with amqp, which is plain text, but --ca or --cert is set: use amqps. "+
-	"If only the management API has a private authority, add that to the system's certificates instead, or name it in SSL_CERT_FILE on Linux", errUsage)
+	"If only one of two brokers has TLS, name the files in its amqps URL instead. "+
+	"If only the management API has a private authority, add that to the system's certificates, or name it in SSL_CERT_FILE on Linux", errUsage)
 
 // tlsParameters are the TLS settings of an amqps URL.
 type tlsParameters struct {
@@ -86,8 +87,8 @@ func (f *ladderFlags) parametersBeyondFlags(uri amqp.URI) tlsParameters {
 }
 
 // withParameters returns a copy of a configuration that also has the settings of a URL.
-func (f *ladderFlags) withParameters(ofFlags *tls.Config, p tlsParameters) (config *tls.Config, err error) {
-	config = ofFlags.Clone()
+func (f *ladderFlags) withParameters(flagConfig *tls.Config, p tlsParameters) (config *tls.Config, err error) {
+	config = flagConfig.Clone()
 	config.ServerName = p.serverName
 	if p.caFile != "" {
 		if config.RootCAs, err = f.loadAuthorities(pemFile{setting: "cacertfile", path: p.caFile}); err != nil {
@@ -106,7 +107,7 @@ func (f *ladderFlags) withParameters(ofFlags *tls.Config, p tlsParameters) (conf
 
 // urlsWithTLSFlags returns the broker's URLs, with the files of the flags as their parameters.
 func (f *ladderFlags) urlsWithTLSFlags() ([]string, error) {
-	ofFlags := url.Values{}
+	flagParameters := url.Values{}
 	for parameter, path := range map[string]string{"cacertfile": f.CA, "certfile": f.Cert, "keyfile": f.Key} {
 		if path == "" {
 			continue
@@ -114,12 +115,12 @@ func (f *ladderFlags) urlsWithTLSFlags() ([]string, error) {
 		if !isRegularFile(path) { // each connection reads it again
 			return nil, fmt.Errorf("%w: %s: must be a regular file if the broker's URLs have different TLS parameters", errUsage, path)
 		}
-		ofFlags.Set(parameter, path)
+		flagParameters.Set(parameter, path)
 	}
 	var urls []string
 	for _, address := range f.URL {
 		base, query, _ := strings.Cut(address, "?")
-		urls = append(urls, base+"?"+ofFlags.Encode()+"&"+query) // a parameter's first value counts
+		urls = append(urls, base+"?"+flagParameters.Encode()+"&"+query) // a parameter's first value counts
 	}
 	return urls, nil
 }
