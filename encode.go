@@ -92,7 +92,8 @@ func (l *Ladder) maxUnits() uint64 { return 1<<l.config.Levels - 1 }
 //     and closes the channel.
 //   - Leave Expiration empty. Otherwise the message can arrive early.
 //   - Never copy received headers unchanged. Before RabbitMQ 4, their x-death can lose the message,
-//     or block a level for all services. [Ladder.ParseDelivery] removes that header.
+//     or block a level for all services. A CC header can make the message early. Pass on
+//     [Delivery.Publishing] of the result of [Ladder.ParseDelivery], which has neither.
 func (l *Ladder) Route(d time.Duration, destination string) (Route, error) {
 	slack, err := l.checkRoute(d, destination)
 	if err != nil {

@@ -106,7 +106,7 @@ func ExampleUnavailable() {
 	// true
 }
 
-// What cannot be parsed cannot be parsed the next time either.
+// A retry can't repair invalid JSON.
 func ExamplePermanent() {
 	var handler ladder.Handler = func(_ context.Context, d *ladder.Delivery) error {
 		var order struct{ Number int }

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"net/url"
+	"strings"
 	"testing"
 	"time"
 
@@ -29,7 +30,8 @@ func connectionTo(address string) *ladder.Connection {
 
 func addressOf(user, password, host, vhost string) string {
 	// docs: begin
-	address := fmt.Sprintf("amqp://%s@%s/%s", url.UserPassword(user, password), host, url.PathEscape(vhost))
+	path := strings.ReplaceAll(url.PathEscape(vhost), "@", "%40")
+	address := fmt.Sprintf("amqp://%s@%s/%s", url.UserPassword(user, password), host, path)
 	// docs: end
 	return address
 }
@@ -62,7 +64,7 @@ func start(t *testing.T, rabbit *ladder.Connection) service {
 	send := func(ctx context.Context) error {
 		return publisher.PublishDelayed(ctx, queue, l.Horizon(), amqp.Publishing{})
 	}
-	handle := func(context.Context, *ladder.Delivery) error {
+	var handle ladder.Handler = func(context.Context, *ladder.Delivery) error {
 		stop()
 		return nil
 	}
@@ -87,7 +89,7 @@ func TestLoginWithReservedCharacters(t *testing.T) {
 	broker := brokertest.For(t).Broker
 	const password = "p@ss/w#rd%20?:,& ü"
 	user := "ann@shop/" + rand.Text()
-	vhost := "/team@shop #1%" + rand.Text()
+	vhost := "/team@shop:eu #1%" + rand.Text()
 	require.NoError(t, broker.CreateVHost(t.Context(), vhost))
 	t.Cleanup(func() { assert.NoError(t, broker.DeleteVHost(context.Background(), vhost)) })
 	require.NoError(t, broker.AddUser(t.Context(), user, password, vhost, ".*", ".*", ".*"))
