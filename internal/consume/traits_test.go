@@ -1,0 +1,83 @@
+package consume
+
+import (
+	"math"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+
+	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/gate"
+)
+
+func TestDeliveryLimitOfAQueue(t *testing.T) {
+	t.Parallel()
+	const never = math.MaxInt64
+	limited := func(limit int) declare.QueueInfo {
+		return declare.QueueInfo{Arguments: amqp.Table{"x-delivery-limit": int64(limit)}}
+	}
+	plain := declare.QueueInfo{Arguments: amqp.Table{}}
+	for name, c := range map[string]struct {
+		info              declare.QueueInfo
+		version           string
+		poison, nearLimit int64
+		requeueIsFree     bool
+	}{
+		"no default limit":  {plain, "3.10.8", declare.NoDeliveryLimit / 2, never, false},
+		"nacks count":       {plain, "4.0.5", 10, never, false},
+		"the default limit": {plain, "4.3.6", 10, 9, true},
+		"unknown arguments": {declare.QueueInfo{}, "4.3.6", 10, 1, true},
+		"the lowest limit":  {limited(0), "4.3.6", 1, -1, true},
+		"a low limit":       {limited(6), "4.3.6", 3, 2, true},
+		"a high limit":      {limited(100), "4.3.6", 50, 9, true},
+		"a negative limit":  {limited(-1), "4.3.6", declare.NoDeliveryLimit / 2, 9, true},
+		"a classic queue":   {declare.QueueInfo{Classic: true}, "4.0.5", 10, never, true},
+	} {
+		s := newSubscription(c.info, c.version)
+		assert.Equal(t, c.poison, s.poisonCandidates.minDeliveryCount, name)
+		assert.Equal(t, c.nearLimit, s.nearLimitCount, name)
+		assert.Equal(t, c.requeueIsFree, s.requeueIsFree, name)
+	}
+}
+
+func TestPrefetchSuitsTheQueueAndTheRate(t *testing.T) {
+	t.Parallel()
+	const s = time.Second
+	for name, c := range map[string]struct {
+		info         declare.QueueInfo
+		passive      bool
+		interval     time.Duration
+		prefetch     int
+		oneShot      bool
+		wait, window time.Duration
+	}{
+		"no rate":                {prefetch: 100, wait: 20 * s, window: 3 * s},
+		"a high rate":            {interval: s / 1000, prefetch: 100, wait: 20 * s, window: 3 * s},
+		"a low rate":             {interval: s / 5, prefetch: 5, wait: 20 * s, window: 3 * s},
+		"rare permits":           {interval: 4 * s, prefetch: 1, oneShot: true, wait: 20 * s, window: 3 * s},
+		"a temporary queue":      {info: declare.QueueInfo{Temporary: true}, interval: 4 * s, prefetch: 10, wait: 20 * s, window: 3 * s},
+		"a classic queue":        {info: declare.QueueInfo{Classic: true}, interval: s, prefetch: 1, wait: 20 * s, window: 3 * s},
+		"passive, classic queue": {info: declare.QueueInfo{Classic: true}, passive: true, interval: s, prefetch: 10, wait: 20 * s, window: 3 * s},
+		"passive, quorum queue":  {passive: true, interval: s, prefetch: 1, wait: 20 * s, window: 3 * s},
+		"a single active consumer": {
+			info:     declare.QueueInfo{Arguments: amqp.Table{declare.SingleActive: true}},
+			interval: s / 5, prefetch: 15, wait: 20 * s, window: 15 * s,
+		},
+		"a short consumer timeout": {
+			info:     declare.QueueInfo{Arguments: amqp.Table{declare.SingleActive: true, "x-consumer-timeout": int64(12_000)}},
+			interval: s / 5, prefetch: 10, wait: 4 * s, window: 3 * s,
+		},
+	} {
+		g := gate.New(gate.Config{Interval: c.interval, Alone: true})
+		subscriber := &Subscriber{config: Config{Gate: g, Prefetch: 100, Concurrency: 10, Passive: c.passive}, maxPermitWait: defaultMaxPermitWait}
+		got := newSubscription(c.info, "4.3.6")
+		got.mayAutoDelete = subscriber.mayAutoDelete(&epoch{queueInfo: c.info})
+		subscriber.choosePrefetch(got)
+		assert.Equal(t, c.prefetch, got.prefetch, name)
+		assert.Equal(t, c.oneShot, got.oneShot, name)
+		assert.Equal(t, c.wait, got.maxPermitWait, name)
+		assert.Equal(t, c.window, got.maxPrefetchWindow, name)
+	}
+}
