@@ -276,36 +276,6 @@ func (r *recentError) get() error {
 	return r.err
 }
 
-// failureHeaders returns the headers that record a failed attempt.
-func failureHeaders(r *receivedMessage, reason string, now time.Time) amqp.Table {
-	d, first := r.delivery, now
-	if d.Failure != nil && !d.Failure.First.IsZero() {
-		first = d.Failure.First
-	}
-	headers := amqp.Table{
-		HeaderDestination:   d.Destination,
-		HeaderFailureReason: wire.Truncate(reason, maxReasonBytes),
-		HeaderFailureQueue:  d.Queue,
-		HeaderFailureFirst:  first.UnixMilli(),
-		HeaderFailureLast:   now.UnixMilli(),
-	}
-	if r.hasKey {
-		headers[HeaderFailureKey] = r.key
-	}
-	return headers
-}
-
-// unchangedHeaders is like failureHeaders, for a message that has not failed again.
-func unchangedHeaders(d *Delivery) amqp.Table {
-	headers := amqp.Table{HeaderDestination: d.Destination}
-	for _, key := range []string{HeaderFailureReason, HeaderFailureQueue, HeaderFailureFirst, HeaderFailureLast, HeaderFailureKey} {
-		if value, ok := d.Headers[key]; ok {
-			headers[key] = value
-		}
-	}
-	return headers
-}
-
 // addOrigin adds headers that keep the message's original exchange, routing keys, user and age.
 func (w *worker) addOrigin(r *receivedMessage, headers amqp.Table) {
 	d, origin := r.delivery, r.origin

@@ -100,7 +100,7 @@ var mutations = []mutation{
 	},
 	{
 		name:  "a renamed header of failures",
-		files: `^message\.go$`, pattern: `"ladder-failure-key"`, replacement: `"ladder-customer"`,
+		files: `^headers\.go$`, pattern: `"ladder-failure-key"`, replacement: `"ladder-customer"`,
 		check: fromRelease(withRoutes, checkData("failures")), cause: `(?s)^step 2.*"plain" is found by its key: false`,
 	},
 	{

@@ -1,0 +1,78 @@
+package ladder
+
+import (
+	"fmt"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/table"
+	"github.com/rabbitladder/ladder/internal/wire"
+)
+
+// checkFrame rejects a message if its headers, and those that are added on the way, do not fit into
+// one frame. Brokers deliver such a message anyway, and amqp091-go then closes the consumer's
+// connection.
+func (out *outgoing) checkFrame(added int) error {
+	if len(out.originalKeys) > 0 {
+		added += table.Size(amqp.Table{"BCC": wire.Array(out.originalKeys)})
+	}
+	if out.frameSize > 0 && out.headerSize+added > out.frameSize {
+		return fmt.Errorf("%w: its headers have %d bytes; with the headers added on the way they do not fit into a frame of %d",
+			ErrInvalidMessage, out.headerSize, out.frameSize)
+	}
+	return nil
+}
+
+// routeSize estimates the size of the headers that a message gets on a route with the given routing
+// key.
+func (out *outgoing) routeSize(hops int, key string) int {
+	size := out.ladder.deathSize(hops, key)
+	if out.toExchange != "" {
+		// Each record of x-death has both routing keys, CC has the ladder's, and the entry queue's
+		// name is in up to three headers.
+		const overhead = 16
+		size += (hops+1)*(len(out.givenKey)+overhead) + len(key) + 3*len(out.toExchange)
+	}
+	return size
+}
+
+// deathSize estimates the size of x-death and similar headers after the given number of hops. A hop
+// is one dead-lettering. Each hop adds a queue name, an exchange name and a routing key, though
+// RabbitMQ 4.3 adds a little less. deathSize adds one hop for the [Ladder.EntryQueue]. After 28
+// hops, x-death has 9.2 KB.
+func (l *Ladder) deathSize(hops int, key string) int {
+	const (
+		fields = 105 // field names, reason, count, time
+		other  = 250
+	)
+	size := 4*len(l.levels[0]) + other
+	if l.hasEntryQueues() {
+		hops++
+		size += 3 * entry.MaxSuffix // the entry queue's name is in x-death, x-first-death-queue and x-last-death-queue
+	}
+	if hops == 0 {
+		return 0
+	}
+	return size + hops*(fields+2*len(l.levels[0])+len(key))
+}
+
+// maxDeathSize returns an upper bound of deathSize for any message and its retries.
+func (l *Ladder) maxDeathSize() int {
+	const (
+		fields = 200 // field names, reason, count, time
+		other  = 2048
+	)
+	return l.config.Levels*(fields+2*len(l.levels[0])+maxShortString) + other
+}
+
+// maxReasonBytes keeps a failure's reason from making the headers too large.
+const maxReasonBytes = 1 << 10
+
+// maxRetryHeadersSize bounds the bytes of the headers that a consumer adds to a retry. The customer
+// key shares the room of the destination and the queue. If all three are very long, a retry may not
+// fit.
+const maxRetryHeadersSize = maxReasonBytes + 2*maxShortString + 512
+
+// maxStampSize bounds the bytes that Stamp adds, including the copy of Expiration in x-death.
+const maxStampSize = 80

@@ -1,0 +1,88 @@
+package ladder
+
+import (
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/wire"
+)
+
+// The headers that this library sets on messages.
+const (
+	// HeaderNotBefore is the instant a message is due: an int64, milliseconds since 1970 UTC. The
+	// publisher sets it.
+	HeaderNotBefore = "ladder-not-before"
+	// HeaderAttempt is the number of the attempt to handle a message: an int64. A message without
+	// the header is on attempt 1. A consumer sets the header on messages that it retries or sends
+	// to the failed queue.
+	HeaderAttempt = "ladder-attempt"
+	// HeaderDestination is the original destination of a message that a consumer retries or sends
+	// to the failed queue: a string.
+	HeaderDestination = "ladder-destination"
+	// HeaderFailureReason is the error of the last failed attempt: a string, truncated to 1 KiB.
+	HeaderFailureReason = "ladder-failure-reason"
+	// HeaderFailureQueue is the queue that the message was consumed from when it failed: a string.
+	HeaderFailureQueue = "ladder-failure-queue"
+	// HeaderFailureKey is Failure.Key: a string. It is absent if the message had no customer key
+	// (see ConsumerConfig.Key).
+	HeaderFailureKey = "ladder-failure-key"
+	// HeaderFailureFirst is when the first attempt failed: an int64, milliseconds since 1970 UTC.
+	HeaderFailureFirst = "ladder-failure-first"
+	// HeaderFailureLast is when the last attempt failed: an int64, milliseconds since 1970 UTC.
+	HeaderFailureLast = "ladder-failure-last"
+	// HeaderFirstDue is Delivery.FirstDue of a message that a consumer retries or sends to the
+	// failed queue: an int64, milliseconds since 1970 UTC.
+	HeaderFirstDue = "ladder-first-due"
+	// HeaderExpires is Delivery.Expires, if any, of a retried or failed message: an int64,
+	// milliseconds since 1970 UTC.
+	HeaderExpires = "ladder-expires"
+
+	// headerFailed marks a message that the failed queue did not accept. The message waits in the
+	// ladder and returns to the consumer, which does not call the handler again. The header's value
+	// is the HeaderNotBefore of the failed attempt, or nil.
+	headerFailed = "ladder-failed"
+	// headerUntried marks a message that was moved to the end of its queue before its first
+	// attempt. Without the header, the journal would mistake the message for a retry.
+	headerUntried = "ladder-untried"
+)
+
+// isConsumerHeader reports whether the header is one that only consumers and operators may set.
+func isConsumerHeader(key string) bool {
+	switch key {
+	case HeaderAttempt, HeaderDestination, HeaderFailureReason, HeaderFailureQueue, HeaderFailureFirst, HeaderFailureLast, HeaderFailureKey,
+		headerFailed, headerUntried, wire.HeaderDeferred, HeaderFirstDue, HeaderExpires, wire.HeaderHandledIn, wire.HeaderOrigin:
+		return true
+	}
+	return false
+}
+
+// failureHeaders returns the headers that record a failed attempt.
+func failureHeaders(r *receivedMessage, reason string, now time.Time) amqp.Table {
+	d, first := r.delivery, now
+	if d.Failure != nil && !d.Failure.First.IsZero() {
+		first = d.Failure.First
+	}
+	headers := amqp.Table{
+		HeaderDestination:   d.Destination,
+		HeaderFailureReason: wire.Truncate(reason, maxReasonBytes),
+		HeaderFailureQueue:  d.Queue,
+		HeaderFailureFirst:  first.UnixMilli(),
+		HeaderFailureLast:   now.UnixMilli(),
+	}
+	if r.hasKey {
+		headers[HeaderFailureKey] = r.key
+	}
+	return headers
+}
+
+// unchangedHeaders is like failureHeaders, for a message that has not failed again.
+func unchangedHeaders(d *Delivery) amqp.Table {
+	headers := amqp.Table{HeaderDestination: d.Destination}
+	for _, key := range []string{HeaderFailureReason, HeaderFailureQueue, HeaderFailureFirst, HeaderFailureLast, HeaderFailureKey} {
+		if value, ok := d.Headers[key]; ok {
+			headers[key] = value
+		}
+	}
+	return headers
+}
