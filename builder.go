@@ -44,11 +44,15 @@ func (p *builder) buildAt(ctx context.Context, calledAt time.Time, m Message, op
 	for _, opt := range opts {
 		o = opt.applyPublish(o)
 	}
-	out := &outgoing{calledAt: calledAt, notBefore: m.At, wholeDelay: o.wholeDelay}
-	out.toExchange, out.givenKey, out.NackIsFinal, out.LingerUntil = p.exchange, m.Destination, o.nackIsFinal, o.lingerUntil
+	to := target{kind: wire.ThroughLadder, name: m.Destination, userExchange: p.exchange}
 	if o.split != nil {
-		out.toExchange, out.givenKey = o.split(m.Destination)
+		to.userExchange, to.name = o.split(m.Destination)
 	}
+	out := p.newOutgoing(fromPublisher, to, calledAt)
+	out.notBefore = m.At
+	out.wholeDelay = o.wholeDelay
+	out.NackIsFinal = o.nackIsFinal
+	out.LingerUntil = o.lingerUntil
 	switch {
 	case o.slack < 0:
 		out.validationErr = fmt.Errorf("%w: WithSlack %v: must not be negative", ErrInvalidMessage, o.slack)
@@ -68,85 +72,134 @@ func (p *builder) buildAt(ctx context.Context, calledAt time.Time, m Message, op
 
 // rebuild prepares a received message to go through the ladder again, and to be due at notBefore.
 func (p *builder) rebuild(ctx context.Context, d *amqp.Delivery, destination string, notBefore time.Time, headers amqp.Table) *outgoing {
-	out := &outgoing{calledAt: time.Now(), notBefore: notBefore, republished: true, givenKey: destination}
-	headers[HeaderNotBefore] = notBefore.UnixMilli()
-	original, _ := headers[HeaderDestination].(string)
-	if exchange, ok := entry.ParseExchangeAddress(destination); ok {
-		out.toExchange, out.givenKey = exchange, d.RoutingKey
-	} else if origin, _ := wire.ParseOrigin(headers, original); !p.permissions.bcc.refused.Load() {
-		out.originalKeys = origin.Keys()
-	}
-	p.fill(ctx, out, wire.PublishingOf(d), headers)
+	out := p.newOutgoing(fromConsumer, parseTarget(wire.ThroughLadder, destination, d.RoutingKey), time.Now())
+	p.refill(ctx, out, d, notBefore, headers)
 	return out
 }
 
 // rebuildForQueue prepares a received message to go straight into a queue.
 func (p *builder) rebuildForQueue(ctx context.Context, d *amqp.Delivery, queue string, headers amqp.Table) *outgoing {
-	out := &outgoing{calledAt: time.Now(), queue: queue, republished: true, givenKey: queue}
+	out := p.newOutgoing(fromConsumer, target{kind: wire.ToQueue, name: queue}, time.Now())
 	p.fill(ctx, out, wire.PublishingOf(d), headers)
 	return out
 }
 
 // rebuildForOperator prepares a message that an operator moves or replays.
 func (p *builder) rebuildForOperator(ctx context.Context, m wire.Republished) *outgoing {
-	due := m.NotBefore
-	if due.IsZero() {
-		due = time.Now()
-	}
-	if m.Bare {
-		return p.rebuildForQueue(ctx, m.Delivery, m.Queue, nil)
+	if m.NotBefore.IsZero() {
+		m.NotBefore = time.Now()
 	}
 	if m.Target == wire.ToQueue {
-		headers := amqp.Table{HeaderDestination: m.Destination, HeaderNotBefore: due.UnixMilli()}
-		_, origin := p.ladder.parse(*m.Received)
-		origin.User = cmp.Or(origin.User, m.Received.UserId)
-		origin.AddTo(headers)
-		out := p.rebuildForQueue(ctx, m.Delivery, m.Queue, headers)
-		if m.Exchange != "" {
-			out.replayExchange, out.originalKeys = m.Exchange, append([]string{m.Delivery.RoutingKey}, origin.CC...)
-		}
+		return p.rebuildReplayed(ctx, m)
+	}
+	return p.rebuildMoved(ctx, m)
+}
+
+// rebuildReplayed prepares a failed message to start afresh in a consumer's queue.
+func (p *builder) rebuildReplayed(ctx context.Context, m wire.Republished) *outgoing {
+	out := p.newOutgoing(fromOperator, target{kind: wire.ToQueue, name: m.Queue}, time.Now())
+	if m.Bare {
+		p.fill(ctx, out, wire.PublishingOf(m.Delivery), nil)
 		return out
 	}
+	headers := amqp.Table{HeaderDestination: m.Destination, HeaderNotBefore: m.NotBefore.UnixMilli()}
+	_, origin := p.ladder.parse(*m.Received)
+	origin.User = cmp.Or(origin.User, m.Received.UserId)
+	origin.AddTo(headers)
+	if m.Exchange != "" {
+		out.target.replayExchange = m.Exchange
+		out.original.keys = append([]string{m.Delivery.RoutingKey}, origin.CC...)
+	}
+	p.fill(ctx, out, wire.PublishingOf(m.Delivery), headers)
+	return out
+}
+
+// rebuildMoved prepares a message for the levels, the parking queue or the queue of stopped
+// messages. The message keeps the ladder's headers.
+func (p *builder) rebuildMoved(ctx context.Context, m wire.Republished) *outgoing {
 	headers := amqp.Table{}
 	for key, value := range m.Delivery.Headers {
 		if wire.IsReserved(key) {
 			headers[key] = value
 		}
 	}
-	out := p.rebuild(ctx, m.Delivery, m.Destination, due, headers)
-	out.byOperator, out.toParking = true, m.Target == wire.ToParking
-	out.notBefore = due.Add(min(m.Margin, out.maxDelay-max(due.Sub(out.calledAt), 0)))
+	out := p.newOutgoing(fromOperator, parseTarget(m.Target, m.Destination, m.Delivery.RoutingKey), time.Now())
+	p.refill(ctx, out, m.Delivery, m.NotBefore, headers)
+	margin := min(m.Margin, out.maxExtension(out.requestedDelay()))
+	out.notBefore = out.notBefore.Add(margin)
 	out.slack = 0 // the operator's Config.Slack need not be that of the message's publisher
 	// A retry does not need its UserId if it has a signed copy, from which the consumer restores it.
-	original, _ := headers[HeaderDestination].(string)
-	origin, _ := wire.ParseOrigin(headers, original)
-	out.needsUserID = m.Delivery.UserId != "" && origin.Proof == ""
-	out.keepUserID = out.needsUserID && m.KeepUserID
+	out.original.needsUserID = m.Delivery.UserId != "" && storedOrigin(headers).Proof == ""
+	out.original.mustKeepUserID = m.KeepUserID
 	if m.Target == wire.ToStopped {
-		out.toStopped, out.originalKeys = true, nil // a replay finds the keys in the origin
+		out.original.keys = nil // a replay finds the keys in the origin
 		out.NackIsFinal = true
 	}
 	return out
 }
 
+// parseTarget returns the target for a destination, which can be the address of a user's exchange.
+// Only such an exchange gets the routingKey.
+func parseTarget(kind wire.Target, destination, routingKey string) target {
+	if exchange, ok := entry.ParseExchangeAddress(destination); ok {
+		return target{kind: kind, name: routingKey, userExchange: exchange}
+	}
+	return target{kind: kind, name: destination}
+}
+
+// storedOrigin returns the origin in the ladder's headers of a republished message, if any.
+func storedOrigin(headers amqp.Table) wire.Origin {
+	destination, _ := headers[HeaderDestination].(string)
+	origin, _ := wire.ParseOrigin(headers, destination)
+	return origin
+}
+
+// newOutgoing returns a message without content, which the caller must pass to fill or refill.
+func (p *builder) newOutgoing(from source, to target, calledAt time.Time) *outgoing {
+	out := &outgoing{
+		Message:  confirm.Message{Destination: to.name, Setup: p.setup},
+		ladder:   p.ladder,
+		prober:   p.prober,
+		source:   from,
+		target:   to,
+		original: originalProperties{permissions: &p.permissions},
+		calledAt: calledAt,
+	}
+	out.Path = out
+	return out
+}
+
+// refill is like fill, for a received message that gets a due time and keeps its routing keys.
+func (p *builder) refill(ctx context.Context, out *outgoing, d *amqp.Delivery, notBefore time.Time, ladderHeaders amqp.Table) {
+	out.notBefore = notBefore
+	ladderHeaders[HeaderNotBefore] = notBefore.UnixMilli()
+	if out.target.userExchange == "" && !p.permissions.bcc.refused.Load() {
+		origin := storedOrigin(ladderHeaders)
+		out.original.keys = origin.Keys()
+	}
+	p.fill(ctx, out, wire.PublishingOf(d), ladderHeaders)
+}
+
 // fill checks msg and copies it into out. If msg is invalid, fill sets out.validationErr instead.
 func (p *builder) fill(ctx context.Context, out *outgoing, msg amqp.Publishing, ladderHeaders amqp.Table) {
-	out.ladder, out.Path, out.Setup, out.prober, out.permissions = p.ladder, out, p.setup, p.prober, &p.permissions
-	out.Destination = out.givenKey
-	if out.validationErr == nil && out.queue == "" {
+	if out.validationErr == nil && !out.target.isQueue() {
 		out.validationErr = p.address(out)
 	}
-	var observe func(messageID string, headers amqp.Table)
-	if out.republished && msg.MessageId == "" {
+	if out.isRepublished() && msg.MessageId == "" {
 		msg.MessageId = wire.NewPlaceholderID()
 	}
+	var observe func(messageID string, headers amqp.Table)
 	// Skip the Observer for a republished message, which must keep its original headers.
-	if p.observer != nil && !out.republished {
+	if p.observer != nil && !out.isRepublished() {
 		bodyBytes := len(msg.Body)
 		observe = func(messageID string, headers amqp.Table) {
 			out.observerCtx = p.observer.Publishing(ctx, OutgoingMessage{
-				Exchange: out.toExchange, Destination: out.givenKey, MessageID: messageID, NotBefore: out.notBefore,
-				BodyBytes: bodyBytes, Headers: headers,
+				Exchange:    out.target.userExchange,
+				Destination: out.target.name,
+				MessageID:   messageID,
+				NotBefore:   out.notBefore,
+				BodyBytes:   bodyBytes,
+				Headers:     headers,
 			})
 		}
 	}
@@ -157,11 +210,11 @@ func (p *builder) fill(ctx context.Context, out *outgoing, msg amqp.Publishing, 
 		out.Publishing.MessageId = cmp.Or(out.Publishing.MessageId, wire.Truncate(msg.MessageId, maxShortString))
 		return
 	}
-	if out.republished {
+	if out.isRepublished() {
 		out.Publishing.Timestamp = msg.Timestamp
 	}
 	wire.MakeStreamSafe(&out.Publishing, len(ladderHeaders) > 0)
-	if stamp := p.ladder.format.addHeaders; stamp != nil && out.queue == "" {
+	if stamp := p.ladder.format.addHeaders; stamp != nil && !out.target.isQueue() {
 		stamp(out.Publishing.Headers, out.calledAt, out.notBefore)
 	}
 	out.headerSize = wire.FrameSize(&out.Publishing)
@@ -170,8 +223,9 @@ func (p *builder) fill(ctx context.Context, out *outgoing, msg amqp.Publishing, 
 // address checks that the ladder can carry a message to its destination or exchange, and sets the
 // fields that Route needs.
 func (p *builder) address(out *outgoing) (err error) {
-	l, delay := p.ladder, out.notBefore.Sub(out.calledAt)
-	if out.toExchange == "" {
+	l := p.ladder
+	delay := out.requestedDelay()
+	if out.target.userExchange == "" {
 		// Such a message would reach the exchange with the ladder's routing key, and be dropped
 		// there.
 		if exchange, ok := entry.ParseExchangeAddress(out.Destination); ok {
@@ -181,17 +235,18 @@ func (p *builder) address(out *outgoing) (err error) {
 		out.slack, err = l.checkRoute(delay, out.Destination)
 		return err
 	}
-	if out.toExchange != p.exchange { // only timers and operators choose an exchange for each message
-		if err := l.checkExchange(out.toExchange); err != nil {
+	if out.target.userExchange != p.exchange { // only timers and operators choose an exchange for each message
+		if err := l.checkExchange(out.target.userExchange); err != nil {
 			return fmt.Errorf("%w: %w", ErrInvalidDestination, err)
 		}
-		if !out.republished { // an operator may move messages whose exchange is missing
-			out.Setup = p.setupFor(out.toExchange)
+		if !out.isRepublished() { // an operator may move messages whose exchange is missing
+			out.Setup = p.setupFor(out.target.userExchange)
 		}
 	}
-	out.Destination = entry.ExchangeAddress(out.toExchange)
-	if out.slack, err = l.checkRoute(delay, out.Destination); err == nil {
-		out.maxDelay, err = l.checkKey(out.givenKey, delay)
+	out.Destination = entry.ExchangeAddress(out.target.userExchange)
+	if out.slack, err = l.checkRoute(delay, out.Destination); err != nil {
+		return err
 	}
+	out.maxDelay, err = l.checkKey(out.target.name, delay)
 	return err
 }

@@ -10,12 +10,53 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
+// All properties and headers of a message must fit into one AMQP frame. The broker and consumers add
+// headers on the way, so this file estimates how large they will be.
+
+// fitFrame checks that a message fits into the frames of a connection, with room for its retries.
+func (out *outgoing) fitFrame(frameSize int) error {
+	out.frameSize = frameSize
+	if frameSize == 0 {
+		return nil
+	}
+	maxReason := frameSize / 16
+	maxReserve := frameSize / 4
+	if out.isRepublished() {
+		out.shortenReason(maxReason)
+	}
+	reserve := out.headerReserve()
+	if reserve > maxReserve {
+		reserve = 0 // the worst case is too large for such small frames; Route checks the actual size
+	}
+	return out.checkFrame(reserve)
+}
+
+func (out *outgoing) shortenReason(maxBytes int) {
+	msg := &out.Publishing
+	if reason, _ := msg.Headers[HeaderFailureReason].(string); len(reason) > maxBytes {
+		msg.Headers[HeaderFailureReason] = wire.Truncate(reason, maxBytes)
+		out.headerSize = wire.FrameSize(msg)
+	}
+}
+
+// headerReserve returns how many bytes of the frame must stay free for the worst case.
+func (out *outgoing) headerReserve() int {
+	switch {
+	case out.source == fromPublisher:
+		return out.ladder.maxDeathSize() + maxRetryHeadersSize
+	case out.source == fromConsumer && !out.target.isQueue():
+		return out.ladder.maxDeathSize() // the message has the headers of a retry already
+	default:
+		return 0 // a failed, moved or replayed message needs no room for later retries
+	}
+}
+
 // checkFrame rejects a message if its headers, and those that are added on the way, do not fit into
 // one frame. Brokers deliver such a message anyway, and amqp091-go then closes the consumer's
 // connection.
 func (out *outgoing) checkFrame(added int) error {
-	if len(out.originalKeys) > 0 {
-		added += table.Size(amqp.Table{"BCC": wire.Array(out.originalKeys)})
+	if len(out.original.keys) > 0 {
+		added += table.Size(amqp.Table{"BCC": wire.Array(out.original.keys)})
 	}
 	if out.frameSize > 0 && out.headerSize+added > out.frameSize {
 		return fmt.Errorf("%w: its headers have %d bytes; with the headers added on the way they do not fit into a frame of %d",
@@ -28,11 +69,11 @@ func (out *outgoing) checkFrame(added int) error {
 // key.
 func (out *outgoing) routeSize(hops int, key string) int {
 	size := out.ladder.deathSize(hops, key)
-	if out.toExchange != "" {
+	if out.target.userExchange != "" {
 		// Each record of x-death has both routing keys, CC has the ladder's, and the entry queue's
 		// name is in up to three headers.
 		const overhead = 16
-		size += (hops+1)*(len(out.givenKey)+overhead) + len(key) + 3*len(out.toExchange)
+		size += (hops+1)*(len(out.target.name)+overhead) + len(key) + 3*len(out.target.userExchange)
 	}
 	return size
 }

@@ -179,8 +179,8 @@ func (w *worker) sendToLadder(ctx context.Context, d *Delivery, attempt int, hea
 		}
 		out.Setup, out.NackIsFinal = retrySetup{ladderSetup{w.ladder, w.config.Passive}, w.config.Queue, viaEntry, w.binder.Renewal()}, true
 		err := w.publisher.send(ctx, out)
-		if err == nil && len(out.bccKeys()) < len(out.originalKeys) {
-			w.warnDeadLetterKeys(fmt.Sprintf("a retry cannot carry all of the keys %q, because they would disturb the ladder's routing", out.originalKeys))
+		if err == nil && len(out.bccKeys()) < len(out.original.keys) {
+			w.warnDeadLetterKeys(fmt.Sprintf("a retry cannot carry all of the keys %q, because they would disturb the ladder's routing", out.original.keys))
 		}
 		return err
 	}
