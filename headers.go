@@ -47,19 +47,43 @@ const (
 	headerUntried = "ladder-untried"
 )
 
-// isConsumerHeader reports whether the header is one that only consumers and operators may set.
+// A headerLifetime says how long a header stays on a message that a consumer republishes.
+type headerLifetime int
+
+const (
+	untilRepublished headerLifetime = iota // the consumer drops the header, or sets it anew
+	untilNextFailure                       // the header records the last attempt that counted
+)
+
+// consumerHeaders lists the headers that only consumers and operators may set. Ladder.parse drops
+// them from a message that anybody else could have sent.
+var consumerHeaders = map[string]headerLifetime{
+	HeaderFailureReason: untilNextFailure,
+	HeaderFailureQueue:  untilNextFailure,
+	HeaderFailureKey:    untilNextFailure,
+	HeaderFailureFirst:  untilNextFailure,
+	HeaderFailureLast:   untilNextFailure,
+
+	HeaderAttempt:        untilRepublished,
+	HeaderDestination:    untilRepublished,
+	HeaderFirstDue:       untilRepublished,
+	HeaderExpires:        untilRepublished,
+	headerFailed:         untilRepublished,
+	headerUntried:        untilRepublished,
+	wire.HeaderDeferred:  untilRepublished,
+	wire.HeaderHandledIn: untilRepublished,
+	wire.HeaderOrigin:    untilRepublished,
+}
+
 func isConsumerHeader(key string) bool {
-	switch key {
-	case HeaderAttempt, HeaderDestination, HeaderFailureReason, HeaderFailureQueue, HeaderFailureFirst, HeaderFailureLast, HeaderFailureKey,
-		headerFailed, headerUntried, wire.HeaderDeferred, HeaderFirstDue, HeaderExpires, wire.HeaderHandledIn, wire.HeaderOrigin:
-		return true
-	}
-	return false
+	_, listed := consumerHeaders[key]
+	return listed
 }
 
 // failureHeaders returns the headers that record a failed attempt.
 func failureHeaders(r *receivedMessage, reason string, now time.Time) amqp.Table {
-	d, first := r.delivery, now
+	d := r.delivery
+	first := now
 	if d.Failure != nil && !d.Failure.First.IsZero() {
 		first = d.Failure.First
 	}
@@ -79,8 +103,8 @@ func failureHeaders(r *receivedMessage, reason string, now time.Time) amqp.Table
 // unchangedHeaders is like failureHeaders, for a message that has not failed again.
 func unchangedHeaders(d *Delivery) amqp.Table {
 	headers := amqp.Table{HeaderDestination: d.Destination}
-	for _, key := range []string{HeaderFailureReason, HeaderFailureQueue, HeaderFailureFirst, HeaderFailureLast, HeaderFailureKey} {
-		if value, ok := d.Headers[key]; ok {
+	for key, lifetime := range consumerHeaders {
+		if value, ok := d.Headers[key]; ok && lifetime == untilNextFailure {
 			headers[key] = value
 		}
 	}
