@@ -1,0 +1,61 @@
+package ladder
+
+import "time"
+
+// A PublishOption is an option for one publish, such as [WithSlack].
+type PublishOption interface {
+	applyPublish(publishOptions) publishOptions
+}
+
+// WithSlack lets a message arrive up to the given time late, so that it can pass through fewer
+// queues: see [Ladder.UnitsWithin]. The option overrides Config.Slack, even with 0. With a negative
+// slack, all messages of the publish fail with [ErrInvalidMessage].
+//
+// Allow a little extra, because the time spent sending counts against the slack. For example, to
+// round a delay of 60 s up to 64 s, the slack must be just over 4 s.
+func WithSlack(slack time.Duration) PublishOption { return slackOption(slack) }
+
+type publishOptions struct {
+	slack       time.Duration
+	slackGiven  bool // if false, Config.Slack applies
+	wholeDelay  bool
+	nackIsFinal bool
+	lingerUntil <-chan struct{}
+	split       splitOption // or nil
+}
+
+type slackOption time.Duration
+
+func (o slackOption) applyPublish(p publishOptions) publishOptions {
+	p.slack = time.Duration(o)
+	p.slackGiven = true
+	return p
+}
+
+// The remaining options are for the other packages of this repository; see inside.go.
+
+// splitOption takes each message's exchange and routing key from its destination. For an ordinary
+// destination, it returns no exchange.
+type splitOption func(destination string) (exchange, key string)
+
+func (o splitOption) applyPublish(p publishOptions) publishOptions {
+	p.split = o
+	return p
+}
+
+// relayOption sets NackIsFinal and LingerUntil of a confirm.Message.
+type relayOption struct{ lingerUntil <-chan struct{} }
+
+func (o relayOption) applyPublish(p publishOptions) publishOptions {
+	p.nackIsFinal = true
+	p.lingerUntil = o.lingerUntil
+	return p
+}
+
+// wholeDelayOption counts the delay from when the message is sent, instead of from the call.
+type wholeDelayOption struct{}
+
+func (wholeDelayOption) applyPublish(p publishOptions) publishOptions {
+	p.wholeDelay = true
+	return p
+}
