@@ -70,6 +70,16 @@ func (p *builder) buildAt(ctx context.Context, calledAt time.Time, m Message, op
 	return out
 }
 
+var errZeroTime = fmt.Errorf("%w: At is in the year 0", ErrInvalidMessage)
+
+// buildInvalid returns a new message whose publish fails with err, and is reported like any other.
+func (p *builder) buildInvalid(ctx context.Context, destination string, msg amqp.Publishing, err error) *outgoing {
+	out := p.newOutgoing(fromPublisher, target{kind: wire.ThroughLadder, name: destination, userExchange: p.exchange}, time.Now())
+	out.validationErr = err
+	p.fill(ctx, out, msg, nil)
+	return out
+}
+
 // rebuild prepares a received message to go through the ladder again, and to be due at notBefore.
 func (p *builder) rebuild(ctx context.Context, d *amqp.Delivery, destination string, notBefore time.Time, headers amqp.Table) *outgoing {
 	out := p.newOutgoing(fromConsumer, parseTarget(wire.ThroughLadder, destination, d.RoutingKey), time.Now())
