@@ -8,6 +8,16 @@ import (
 	"github.com/rabbitladder/ladder/internal/gate"
 )
 
+// This file decides what happens to a message after an attempt.
+//
+// An attempt that counts is recorded as a failure: the message comes back with a higher
+// Delivery.Attempt, or goes to the failed queue. Each error counts, with these exceptions:
+//
+//   - The channel was lost, so the broker delivers the message again.
+//   - The error is a RetryAfter, or a shutdown has interrupted the handler. A Permanent error
+//     counts even then.
+//   - The error is Unavailable, and the outage is to blame; see decideUnavailable.
+
 // A decision says what to do with a message after its handler has returned.
 type decision struct {
 	outcome         Outcome
@@ -27,89 +37,138 @@ func (w *worker) decide(lifetimes consume.Lifetimes, d *Delivery, permit gate.Pe
 	if err != nil && lifetimes.Channel.Err() != nil {
 		return decision{outcome: OutcomeLost}
 	}
-	policy := w.config.Retry
 	interrupted := err != nil && lifetimes.Interrupted(err, d.Redelivered)
-	wait, unavailable := AsUnavailable(err)
-	var held, spared bool
-	var postponement time.Duration
+	downFor, unavailable := AsUnavailable(err)
+	var v decision
 	switch {
 	case interrupted || !permit.Granted(): // the result says nothing about the dependency
-	case !unavailable:
+		v = w.ladder.applyRetryPolicy(w.config.Retry, d.Attempt, err, interrupted)
+	case unavailable:
+		v = w.decideUnavailable(d, permit, err, downFor)
+	default:
 		permit.ReportAvailable()
-	case !permit.ReportUnavailable(ensureMessageID(d), wait, err):
-		policy, held = nil, true
-	case d.Attempt > 1 && d.Failure != nil:
-		postponement, spared = permit.Spare(d.Failure.First, d.Failure.Last)
-	}
-	// A spared message is postponed, so that the journal shows it. A deferred message is visible
-	// only through its key's hold, and there may be none.
-	if spared && hasShortDelays(policy) {
-		policy, wait = nil, max(wait, postponement)
-	}
-	v := w.ladder.applyRetryPolicy(policy, d.Attempt, err, interrupted)
-	if spared && v.policyGaveUp {
-		v, wait = decision{outcome: OutcomeRetried}, max(wait, postponement)
-		if lastDelay, retry, _ := callPolicy(policy, d.Attempt-1, err); retry {
-			wait = max(wait, lastDelay)
-		}
+		v = w.ladder.applyRetryPolicy(w.config.Retry, d.Attempt, err, false)
 	}
 	if v.outcome != OutcomeRetried {
 		return v
 	}
-	if held {
-		var deferral time.Duration
-		deferral, v.deferred = permit.Defer()
-		wait = max(wait, deferral)
+	if unavailable {
+		v = w.withDelayOfAtLeast(v, downFor)
+		v = w.withFailedProbe(v, permit)
 	}
-	if skip, probed := permit.WasProbe(); probed && unavailable && !v.deferred {
-		v.failedProbe, wait = true, max(wait, skip)
-	}
-	return w.withDelayOfAtLeast(v, wait, d, endedAt)
+	return w.withinMaxAge(v, d, endedAt)
 }
 
-// withDelayOfAtLeast lengthens a retry's delay, but never beyond the horizon or the message's MaxAge.
-func (w *worker) withDelayOfAtLeast(v decision, wait time.Duration, d *Delivery, endedAt time.Time) decision {
-	if wait > v.delay {
-		v.delay, v.slack = min(wait, w.ladder.Horizon()), 0
+// decideUnavailable reports an outage to the circuit breaker, and decides whether the message or
+// the outage is to blame.
+func (w *worker) decideUnavailable(d *Delivery, permit gate.Permit, err error, downFor time.Duration) decision {
+	if counts := permit.ReportUnavailable(ensureMessageID(d), downFor, err); !counts {
+		return w.decideHeldBack(permit, err)
 	}
-	if deadline := w.ageDeadline(d); !deadline.IsZero() && endedAt.Add(v.delay).After(deadline) {
-		v.delay, v.slack = max(deadline.Sub(endedAt), 0), 0
+	if failedBefore := d.Attempt > 1 && d.Failure != nil; failedBefore {
+		if postponement, spared := permit.Spare(d.Failure.First, d.Failure.Last); spared {
+			return w.decideSpared(d, err, postponement)
+		}
+	}
+	return w.ladder.applyRetryPolicy(w.config.Retry, d.Attempt, err, false)
+}
+
+// decideHeldBack is for a failure that does not count because the breaker is tripped. A message
+// with a customer key is deferred, and any other goes to the end of its queue.
+func (w *worker) decideHeldBack(permit gate.Permit, err error) decision {
+	deferral, hasKey := permit.Defer()
+	v := w.ladder.uncountedRetry(err)
+	v.deferred = hasKey
+	return w.withDelayOfAtLeast(v, deferral)
+}
+
+// decideSpared is for a message whose customer key has not been available since the message's last
+// failure. Under a policy with short delays, the attempt does not count. Any other policy is
+// followed, and attempts count, until the policy gives up. Its last delay is then repeated.
+//
+// The message is postponed and not deferred, so that the journal shows it. A deferred message is
+// visible only through its key's hold, and there may be none.
+func (w *worker) decideSpared(d *Delivery, err error, postponement time.Duration) decision {
+	policy := w.config.Retry
+	postponed := w.withDelayOfAtLeast(w.ladder.uncountedRetry(err), postponement)
+	if hasShortDelays(policy) {
+		return postponed
+	}
+	if byPolicy := w.ladder.applyRetryPolicy(policy, d.Attempt, err, false); !byPolicy.policyGaveUp {
+		return byPolicy
+	}
+	if lastDelay, retry, _ := callPolicy(policy, d.Attempt-1, err); retry {
+		return w.withDelayOfAtLeast(postponed, lastDelay)
+	}
+	return postponed
+}
+
+// withFailedProbe keeps a message that has failed a probe from being used for the next probe too.
+// It leaves other messages alone, and also deferred ones, for which gate.Permit.Yield does that.
+func (w *worker) withFailedProbe(v decision, permit gate.Permit) decision {
+	skip, wasProbe := permit.WasProbe()
+	if !wasProbe || v.deferred {
+		return v
+	}
+	v.failedProbe = true
+	return w.withDelayOfAtLeast(v, skip)
+}
+
+// withDelayOfAtLeast lengthens a retry's delay, but never beyond the horizon.
+func (w *worker) withDelayOfAtLeast(v decision, wait time.Duration) decision {
+	if wait > v.delay {
+		v.delay = min(wait, w.ladder.Horizon())
+		v.slack = 0
 	}
 	return v
 }
 
-// applyRetryPolicy decides what to do with a message after its handler returned err. Set
-// interrupted if a shutdown ended the attempt. A nil policy retries without counting the attempt.
+// withinMaxAge shortens a retry's delay, so that the message is back when it becomes too old.
+func (w *worker) withinMaxAge(v decision, d *Delivery, endedAt time.Time) decision {
+	deadline := w.ageDeadline(d)
+	if !deadline.IsZero() && endedAt.Add(v.delay).After(deadline) {
+		v.delay = max(deadline.Sub(endedAt), 0)
+		v.slack = 0
+	}
+	return v
+}
+
+// applyRetryPolicy decides by the handler's result alone, without regard to outages. Set
+// interrupted if a shutdown ended the attempt.
 func (l *Ladder) applyRetryPolicy(policy RetryPolicy, attempt int, err error, interrupted bool) decision {
 	if err == nil {
 		return decision{outcome: OutcomeHandled}
 	}
 	reason := fmt.Sprint(err) // survives an Error method that panics
-	permanent, after, _ := classifyError(err)
-	if permanent {
-		return decision{outcome: OutcomeFailed, countsAsAttempt: true, reason: reason}
-	}
-	if after != nil {
-		v := decision{outcome: OutcomeRetried}
-		v.delay, v.delayWarning = l.clampDelay(after.delay)
-		return v
-	}
-	if interrupted {
+	failed := decision{outcome: OutcomeFailed, countsAsAttempt: true, reason: reason}
+	switch permanent, after, _ := classifyError(err); {
+	case permanent:
+		return failed
+	case after != nil:
+		return l.uncountedRetry(err)
+	case interrupted:
 		return decision{outcome: OutcomeRequeued}
-	}
-	if policy == nil {
-		return decision{outcome: OutcomeRetried}
 	}
 	delay, retry, panicked := callPolicy(policy, attempt, err)
 	switch {
 	case panicked != nil:
-		return decision{outcome: OutcomeFailed, countsAsAttempt: true, reason: fmt.Sprintf("the retry policy panicked: %v; the handler's error: %s", panicked, reason)}
+		failed.reason = fmt.Sprintf("the retry policy panicked: %v; the handler's error: %s", panicked, reason)
+		return failed
 	case !retry:
-		return decision{outcome: OutcomeFailed, countsAsAttempt: true, policyGaveUp: true, reason: reason}
+		failed.policyGaveUp = true
+		return failed
 	}
 	v := decision{outcome: OutcomeRetried, countsAsAttempt: true, reason: reason}
-	if v.delay, v.delayWarning = l.clampDelay(delay); v.delayWarning == "" {
+	v.delay, v.delayWarning = l.clampDelay(delay)
+	if v.delay == delay {
 		v.delay, v.slack = l.reduceHops(policy, attempt, delay)
 	}
 	return v
+}
+
+// uncountedRetry returns a retry that uses no attempt. It has a delay only if err is a RetryAfter.
+func (l *Ladder) uncountedRetry(err error) decision {
+	requested, _ := AsRetryAfter(err)
+	delay, warning := l.clampDelay(requested)
+	return decision{outcome: OutcomeRetried, delay: delay, delayWarning: warning}
 }

@@ -98,7 +98,8 @@ func (w *worker) moveToBack(lifetimes consume.Lifetimes, r *receivedMessage) {
 // and returns a permanent error.
 func (w *worker) deferMessage(lifetimes consume.Lifetimes, r *receivedMessage, delay time.Duration, forKey bool) error {
 	d, now := r.delivery, time.Now()
-	v := w.withDelayOfAtLeast(decision{deferred: true}, delay, d, now)
+	v := w.withDelayOfAtLeast(decision{deferred: true}, delay)
+	v = w.withinMaxAge(v, d, now)
 	var refusal error
 	err := w.sendWithRetry(lifetimes.Sending, d, func() error {
 		err := w.retry(lifetimes.Sending, r, v, now)
