@@ -52,7 +52,7 @@ func (p *builder) buildAt(ctx context.Context, calledAt time.Time, m Message, op
 	out.notBefore = m.At
 	out.wholeDelay = o.wholeDelay
 	out.NackIsFinal = o.nackIsFinal
-	out.LingerUntil = o.lingerUntil
+	out.Relay = o.relay
 	switch {
 	case o.slack < 0:
 		out.validationErr = fmt.Errorf("%w: WithSlack %v: must not be negative", ErrInvalidMessage, o.slack)

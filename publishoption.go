@@ -1,6 +1,10 @@
 package ladder
 
-import "time"
+import (
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/confirm"
+)
 
 // A PublishOption is an option for one publish, such as [WithSlack].
 type PublishOption interface {
@@ -20,8 +24,8 @@ type publishOptions struct {
 	slackGiven  bool // if false, Config.Slack applies
 	wholeDelay  bool
 	nackIsFinal bool
-	lingerUntil <-chan struct{}
-	split       splitOption // or nil
+	relay       *confirm.Relay // or nil
+	split       splitOption    // or nil
 }
 
 type slackOption time.Duration
@@ -43,12 +47,12 @@ func (o splitOption) applyPublish(p publishOptions) publishOptions {
 	return p
 }
 
-// relayOption sets NackIsFinal and LingerUntil of a confirm.Message.
-type relayOption struct{ lingerUntil <-chan struct{} }
+// relayOption sets NackIsFinal and Relay of a confirm.Message.
+type relayOption struct{ relay *confirm.Relay }
 
 func (o relayOption) applyPublish(p publishOptions) publishOptions {
 	p.nackIsFinal = true
-	p.lingerUntil = o.lingerUntil
+	p.relay = o.relay
 	return p
 }
 

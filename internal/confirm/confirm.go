@@ -42,12 +42,10 @@ type Message struct {
 	Setup Setup
 	// NackIsFinal makes Send return the first ErrNacked instead of trying again until ctx ends.
 	NackIsFinal bool
-	// LingerUntil, if not nil, lets a written message wait for its confirm after ctx has ended. The
-	// wait ends when LingerUntil is closed, or no earlier message was answered for stallTimeout.
-	LingerUntil <-chan struct{}
+	// Relay is the relay of package timer that sends the message, or nil for any other caller.
+	Relay *Relay
 	// OwnChannel sends the message on a channel that has one message in flight at a time, so that a
-	// refusal affects no other message. Send sets OwnChannel if the message may have caused the
-	// broker to close a channel.
+	// refusal affects no other message. connection.mustGoAlone has the other reasons for that.
 	OwnChannel bool
 	// Enqueued, if not nil, receives one value when the message is queued for writing. To keep
 	// messages in order, wait for that value before sending the next message. Enqueued must have
@@ -65,14 +63,21 @@ type Message struct {
 	// Nacked is true if the broker has answered with basic.nack.
 	Nacked bool
 
-	writtenAt          time.Time // when the last attempt was written
-	behindOthers       bool      // the last attempt found other messages on its channel
-	interruptedByOther bool      // another message has made the broker close this message's channel
-	connectionCloses   int       // how often the broker closed the connection with this message in flight
-	returnedBefore     bool
-	// A suspect was one of many messages that may have caused a refusal. Suspects are first sent in
-	// small groups, because sending each alone would take as many round trips as there are suspects.
-	suspect bool
+	writtenAt      time.Time // when the last attempt was written
+	behindOthers   bool      // the last attempt found other messages on its channel
+	returnedBefore bool
+	suspicion      suspicion
+}
+
+// A Relay is a caller that needs to know the outcome of each message, even if a queue is slow. Its
+// messages differ from others in three ways:
+//
+//   - A message that was written waits for its confirm after ctx has ended. The wait ends when Stop
+//     is closed, or no earlier message was answered for stallTimeout.
+//   - A message therefore keeps its turn for a slot, however near its deadline is.
+//   - A message that was not written fails with ErrBacklog only if its channel still gets confirms.
+type Relay struct {
+	Stop <-chan struct{}
 }
 
 // SignalEnqueued notifies m.Enqueued. Further calls do nothing. The caller must be the goroutine

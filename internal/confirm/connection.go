@@ -97,12 +97,22 @@ func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err 
 		if isClosed(pc.closed) {
 			return true, pc.closeErr
 		}
-		confirming := time.Since(time.Unix(0, pc.window.confirmedAt.Load())) < stallTimeout // a relay must not take a dead queue for a backlog
-		if ctx.Err() != nil && m.behindOthers && isClosed(pc.opened) && (confirming || m.LingerUntil == nil) {
+		if ctx.Err() != nil && pc.isBacklogFor(m) {
 			return true, cmp.Or(c.stallErr(pc, m), ErrBacklog)
 		}
 	}
 	return true, c.stallErr(pc, m)
+}
+
+// isBacklogFor reports whether an unsent message has only waited behind others on this channel.
+func (pc *publishChannel) isBacklogFor(m *Message) bool {
+	if !m.behindOthers || !isClosed(pc.opened) {
+		return false
+	}
+	if m.Relay != nil { // a relay must not take a dead queue for a backlog
+		return time.Since(time.Unix(0, pc.window.confirmedAt.Load())) < stallTimeout
+	}
+	return true
 }
 
 // rerouteIfRefused reports whether the broker has refused a message. If so, it asks the message's
@@ -129,12 +139,6 @@ func rerouteIfRefused(m *Message, pc *publishChannel, outcome outcome) bool {
 	return true
 }
 
-// wasClosedBecauseOf reports whether m certainly caused the broker to close the channel: m was the
-// only unconfirmed message, or the broker's error names its routing key.
-func (pc *publishChannel) wasClosedBecauseOf(m *Message, refused *amqp.Error) bool {
-	return pc.unconfirmed.Load() == 1 || mentionsKey(refused, m.Key)
-}
-
 // stallErr returns why a message gets no confirm, or nil if no reason is known.
 func (c *connection) stallErr(pc *publishChannel, m *Message) error {
 	if pc.stalled.Load() && c.blockedErr() == nil {
@@ -143,16 +147,13 @@ func (c *connection) stallErr(pc *publishChannel, m *Message) error {
 	return c.blockedErr()
 }
 
-func (c *connection) mustGoAlone(m *Message) bool {
-	return m.OwnChannel || m.connectionCloses > 1 || c.limits.wasRefused(m.Destination)
-}
-
 func (c *connection) channelFor(m *Message) *publishChannel {
-	key := channelKey{exchange: m.Exchange, isolated: m.suspect || c.mustGoAlone(m)}
+	isolated := m.suspicion.isolation != notIsolated || c.mustGoAlone(m)
+	key := channelKey{exchange: m.Exchange, isolated: isolated}
 	if m.Setup.Exchange(m.Exchange).MultiQueue {
 		key.group = 1 + int(crc32.ChecksumIEEE([]byte(m.Destination))%destinationGroups)
 	}
-	if m.connectionCloses > 0 {
+	if m.suspicion.quarantine != notQuarantined {
 		key = quarantineKey
 	}
 	c.mu.Lock()
@@ -217,46 +218,6 @@ func (c *connection) handleReturn(ctx context.Context, m *Message) (retry bool, 
 	}
 	m.returnedBefore = true
 	return c.setUpAgain(ctx, m, err)
-}
-
-// handleChannelClose decides whether to retry a message that was unconfirmed when its channel
-// closed. The message itself may have caused the close.
-func (c *connection) handleChannelClose(ctx context.Context, m *Message, pc *publishChannel) (retry bool, err error) {
-	<-pc.closed
-	refused := asPublishRefusal(pc.closeErr)
-	isCause := pc.wasClosedBecauseOf(m, refused)
-	switch {
-	case refused == nil:
-	case c.limits.recordMaxSize(refused):
-		if err := c.limits.checkSize(m); err != nil {
-			return false, err
-		}
-	case !refused.Recover: // the broker closed the whole connection, so any message may be the cause
-		m.connectionCloses++
-		if isCause && m.connectionCloses == 1 {
-			m.connectionCloses++ // skip the attempt among other suspects
-		} else if m.connectionCloses > 3 { // m is the cause: the last two times, it was alone on the quarantine channel
-			m.MaybeSent = true
-			return false, fmt.Errorf("%w: %w", ErrInvalidMessage, refused)
-		}
-	case refused.Code == amqp.NotFound && m.Setup.Exchange(m.Exchange).Declared:
-		m.MaybeSent = m.MaybeSent || !isCause
-		return c.setUpAgain(ctx, m, session.Explain(refused))
-	case isCause && refused.Code == amqp.AccessRefused:
-		c.limits.recordRefused(m.Destination) // expect refusals for this destination from now on
-		return false, session.Explain(refused)
-	case isCause && refused.Code == amqp.NotFound:
-		return false, session.Explain(refused)
-	case isCause:
-		return false, fmt.Errorf("%w: %w", ErrInvalidMessage, refused)
-	case mayConcernKey(refused, m.Key) || m.interruptedByOther:
-		m.suspect, m.OwnChannel = true, pc.unconfirmed.Load() <= baseWindow
-	default:
-		// Another message was the cause. If that happens again, m moves to an isolated channel.
-		m.interruptedByOther = true
-	}
-	m.MaybeSent = true
-	return true, fmt.Errorf("%w: %w", ErrOutcomeUnknown, pc.closeErr)
 }
 
 func (c *connection) setUpAgain(ctx context.Context, m *Message, err error) (retry bool, _ error) {

@@ -118,8 +118,15 @@ const (
 
 func (pc *publishChannel) send(ctx context.Context, m *Message) outcome {
 	a := &attempt{
-		message: m, channel: pc, deadline: deadlineOf(ctx), size: int64(len(m.Publishing.Body)), alone: pc.window.key.isolated && pc.mustGoAlone(m),
-		slotGranted: make(chan struct{}), writeDone: make(chan struct{}), stalled: make(chan struct{}), done: make(chan struct{}),
+		message:     m,
+		channel:     pc,
+		deadline:    deadlineOf(ctx),
+		size:        int64(len(m.Publishing.Body)),
+		alone:       pc.window.key.isolated && pc.mustGoAlone(m),
+		slotGranted: make(chan struct{}),
+		writeDone:   make(chan struct{}),
+		stalled:     make(chan struct{}),
+		done:        make(chan struct{}),
 	}
 	pc.window.enqueue(a)
 	m.SignalEnqueued()
@@ -140,11 +147,11 @@ func (pc *publishChannel) send(ctx context.Context, m *Message) outcome {
 	if !awaitClosed(a.done, ctx.Done()) && a.claimed.CompareAndSwap(false, true) {
 		return unsent
 	}
-	if m.LingerUntil != nil {
+	if m.Relay != nil {
 		select {
 		case <-a.done:
 		case <-a.stalled:
-		case <-m.LingerUntil:
+		case <-m.Relay.Stop:
 		}
 	}
 	if !isClosed(a.done) {

@@ -27,7 +27,7 @@ const (
 	// Extra slots are granted only while the connection's unconfirmed bodies fit into
 	// wideWindowBytes, because large messages can follow the confirms of small ones.
 	wideWindowBytes = 512 << 10
-	// suspectWindow is how many suspects are tried together; see Message.suspect.
+	// suspectWindow is how many suspects are tried together; see suspicion.go.
 	suspectWindow = 16
 )
 
@@ -107,7 +107,7 @@ func (w *window) grant(now time.Time) {
 func (w *window) next(now time.Time) *attempt {
 	confirmedBy := now.Add(w.confirmTime*9/8 + 15*time.Millisecond)
 	found := w.oldest(func(a *attempt) bool {
-		return a.message.LingerUntil != nil || a.deadline.Load().After(confirmedBy)
+		return a.message.Relay != nil || a.deadline.Load().After(confirmedBy)
 	})
 	// The messages of a Batch share a deadline that can move during that search. Keep their order.
 	return w.oldest(func(a *attempt) bool { return a.deadline == found.deadline })
