@@ -28,7 +28,7 @@ func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []s
 	defer func() {
 		b.bindFailed.Store(err != nil)
 		if err == nil {
-			on.KnownBindings(b.names.Ladder).Store(b.queue, nil)
+			on.KnownBindings(b.names.Ladder).AddQueue(b.queue)
 		}
 	}()
 	b.usesShared.Store(false)

@@ -77,7 +77,7 @@ func (g *Group) join(b *Binder) (leave func()) {
 func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destinations []string) {
 	leave := b.group.join(b)
 	defer leave()
-	defer on.KnownBindings(b.names.Ladder).Delete(b.queue)
+	defer on.KnownBindings(b.names.Ladder).RemoveQueue(b.queue)
 	go b.requestRenewals(ctx, on, destinations)
 	for await.Signal(ctx, b.renewal) {
 		done, err := on.AcquireStartSlot(ctx) // Group.Renew can wake hundreds of consumers
@@ -136,7 +136,7 @@ func (b *Binder) checkRoute(ctx context.Context, on *session.Session) bool {
 	}
 	err := session.Explain(on.Pipeline(session.InBackground(ctx), append(requests, exchange(b.ladder.DeliveryExchange()))...))
 	if ctx.Err() == nil && errors.Is(err, session.ErrMissing) {
-		on.KnownBindings(b.names.Ladder).Delete(b.queue)
+		on.KnownBindings(b.names.Ladder).RemoveQueue(b.queue)
 		b.logger.Warn("ladder: part of the queue's route was deleted, binding again; messages may have been parked, or deleted with an entry queue",
 			"queue", b.queue, "missing", err, suggest.Key, b.hints.Command("status"))
 	}

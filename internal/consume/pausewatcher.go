@@ -42,7 +42,6 @@ type pauseWatcher struct {
 	pauseInterval  time.Duration
 	resumeInterval time.Duration
 	maxAckDelay    time.Duration
-	nodeTimeout    time.Duration // an idle consuming connection is replaced if a poll takes longer
 	logger         *slog.Logger
 	program        suggest.Program
 	// Subscriber.Consume sets these two fields.
@@ -61,7 +60,7 @@ func newPauseWatcher(config *Config) *pauseWatcher {
 	return &pauseWatcher{
 		queue: config.Queue, names: config.Names, passive: config.Passive, logger: config.Logger, program: config.Hints,
 		pauseInterval: pausePollInterval, resumeInterval: resumePollInterval, maxAckDelay: defaultMaxAckDelay,
-		hintInFlight: make(chan struct{}, 1), nodeTimeout: max(20*time.Second, config.SetupTimeout/3*2),
+		hintInFlight: make(chan struct{}, 1),
 	}
 }
 
@@ -187,7 +186,7 @@ func (w *pauseWatcher) hintExists(ctx context.Context, consuming *session.Sessio
 	}
 	err := await.Call(ctx, func() error {
 		if consuming != nil && consuming.Idle() {
-			answered := consuming.LeaveIfIdleAfter(w.nodeTimeout)
+			answered := consuming.WatchCall(session.PausePoll)
 			defer answered()
 			return peek(consuming)
 		}

@@ -19,14 +19,8 @@ func (s *Session) Call(ctx context.Context, f func() error) error {
 	began := time.Now()
 	ctx, cancel := deadline.ForCall(ctx)
 	defer cancel()
-	if ctx.Value(backgroundKey{}) != nil {
-		answered := s.LeaveIfIdleAfter(s.config.SetupTimeout)
-		defer answered()
-	}
-	if ctx.Value(backgroundKey{}) != nil || ctx.Done() != nil { // other calls never drop the session
-		answered := s.watchForFailover()
-		defer answered()
-	}
+	answered := s.WatchCall(callKindOf(ctx))
+	defer answered()
 	recordTimeout := func() bool {
 		timedOut := errors.Is(ctx.Err(), context.DeadlineExceeded)
 		if timedOut {
@@ -45,6 +39,17 @@ func (s *Session) Call(ctx context.Context, f func() error) error {
 		return fmt.Errorf("%w: %w", errNoAnswer, err)
 	}
 	return err
+}
+
+func callKindOf(ctx context.Context) CallKind {
+	switch {
+	case ctx.Value(backgroundKey{}) != nil:
+		return setupCall
+	case ctx.Done() != nil:
+		return boundedCall
+	default:
+		return bestEffortCall
+	}
 }
 
 type backgroundKey struct{}

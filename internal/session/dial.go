@@ -46,8 +46,10 @@ type Config struct {
 	SetupTimeout time.Duration
 	// AfterSetUp is called whenever a Setup has succeeded and left nothing out. It must not block.
 	AfterSetUp func(*Session, Setup)
-	// Declared and KnownBindings store the results of Session's methods. Sessions can share them.
-	Declared, KnownBindings *sync.Map
+	// Declared is the result of [Session.Declared]. Several sessions can share the set.
+	Declared *sync.Map
+	// KnownLadders stores the results of [Session.KnownBindings]. Several sessions can share it.
+	KnownLadders *KnownLadders
 	// Quota, if not nil, limits the channels of publishers. Several sessions can share a Quota.
 	Quota *Quota
 	// Unresponsive has the URLs whose nodes have recently failed to answer, and which are therefore

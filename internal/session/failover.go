@@ -44,17 +44,90 @@ func (s *Session) Idle() bool {
 	return time.Since(time.Unix(0, s.frames.lastContentAt.Load())) > idleTime
 }
 
-// watchForFailover applies failoverTimeout to a call, or more if SetupTimeout was raised. A session
-// is exempt if no responsive node was left at its dial, so programs get started if all are busy.
-func (s *Session) watchForFailover() (answered func()) {
-	if !s.mayFailOver {
-		return func() {}
+// A CallKind decides how long an idle session waits for the answer to a call.
+type CallKind int
+
+// The kinds of calls.
+const (
+	bestEffortCall CallKind = iota // its context never ends
+	boundedCall                    // the end of its context drops the session, idle or not
+	setupCall                      // a part of a setup, a route's bindings, or a renewal in the background
+	PausePoll                      // an idle consumer's poll for a pause
+	writeProbe                     // a binding that was made before; see ProbeWrites
+)
+
+// idleTimeouts are the times after which an unanswered call ends an idle session. 0 means never.
+type idleTimeouts struct {
+	always time.Duration
+	// withOtherNode applies too, if another responsive node was left when the session dialled. The
+	// last node gets more time, so that programs get started if all nodes are busy.
+	withOtherNode time.Duration
+}
+
+// idleTimeouts returns the timeouts of a call. Keep the table in docs/design.md in step with them.
+func (s *Session) idleTimeouts(kind CallKind) idleTimeouts {
+	setup := s.config.SetupTimeout
+	// These two grow in proportion if SetupTimeout is above its default of 30 seconds.
+	failover := max(failoverTimeout, setup/5*2)
+	poll := max(20*time.Second, setup/3*2)
+	switch kind {
+	case boundedCall:
+		return idleTimeouts{withOtherNode: failover}
+	case setupCall:
+		return idleTimeouts{always: setup, withOtherNode: failover}
+	case PausePoll:
+		return idleTimeouts{always: poll}
+	case writeProbe:
+		return idleTimeouts{always: 2 * time.Minute}
+	default:
+		return idleTimeouts{}
 	}
-	// A starting consumer has waited for its publishing connection, which may have left this node.
-	if !s.hasCalled.Swap(true) && s.config.Unresponsive.Has(s.url) && s.Idle() {
+}
+
+// WatchCall applies the idleTimeouts to a call to the broker, until answered is called.
+func (s *Session) WatchCall(kind CallKind) (answered func()) {
+	timeouts := s.idleTimeouts(kind)
+	done := make(chan struct{})
+	if timeouts.always > 0 {
+		go s.leaveIfIdleAfter(timeouts.always, done)
+	}
+	if timeouts.withOtherNode > 0 && s.mayFailOver {
+		s.dropIfOthersHaveLeft()
+		go s.leaveIfIdleAfter(timeouts.withOtherNode, done)
+	}
+	return func() { close(done) }
+}
+
+// dropIfOthersHaveLeft ends a session before its first call, if its node is known not to answer. A
+// starting consumer has waited for its publishing connection, which may have left this node.
+func (s *Session) dropIfOthersHaveLeft() {
+	isFirstCall := !s.hasCalled.Swap(true)
+	if isFirstCall && s.config.Unresponsive.Has(s.url) && s.Idle() {
 		s.Drop(errors.New("the node has not answered another connection"))
 	}
-	return s.LeaveIfIdleAfter(max(failoverTimeout, s.config.SetupTimeout/5*2))
+}
+
+// leaveIfIdleAfter waits until answered is closed. After the timeout, it calls Leave as soon as the
+// session is idle. If an alarm blocks the connection at that time, the timeout starts over after
+// the alarm.
+func (s *Session) leaveIfIdleAfter(timeout time.Duration, answered <-chan struct{}) {
+	for wait := timeout; ; {
+		select {
+		case <-answered:
+			return
+		case <-time.After(wait):
+		}
+		switch until, _ := s.Blocked(); {
+		case until != nil:
+			<-until
+			wait = timeout
+		case !s.Idle():
+			wait = time.Second
+		default:
+			s.Leave(fmt.Errorf("a call has got no answer for %v: the node is overloaded, or cut off from its cluster", timeout))
+			return
+		}
+	}
 }
 
 // causedFailover reports whether ctx is that of the first overdue call to fail when the session left
@@ -65,31 +138,4 @@ func (s *Session) causedFailover(ctx context.Context, began time.Time) bool {
 		s.overdue.CompareAndSwap(nil, ctx.Done())
 	}
 	return s.overdue.Load() == ctx.Done() // also for later calls, because callers ignore some errors
-}
-
-// LeaveIfIdleAfter watches a call to the broker. Unless answered() is called within the timeout, it
-// calls Leave as soon as the session is idle. If an alarm blocks the connection at that time, the
-// timeout starts over after the alarm.
-func (s *Session) LeaveIfIdleAfter(timeout time.Duration) (answered func()) {
-	done := make(chan struct{})
-	go func() {
-		for wait := timeout; ; {
-			select {
-			case <-done:
-				return
-			case <-time.After(wait):
-			}
-			switch until, _ := s.Blocked(); {
-			case until != nil:
-				<-until
-				wait = timeout
-			case !s.Idle():
-				wait = time.Second
-			default:
-				s.Leave(fmt.Errorf("a call has got no answer for %v: the node is overloaded, or cut off from its cluster", timeout))
-				return
-			}
-		}
-	}()
-	return func() { close(done) }
 }

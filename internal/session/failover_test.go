@@ -80,3 +80,20 @@ func TestAnsweredCallEndsNoSession(t *testing.T) {
 		assert.Equal(t, time.Hour, timeToLeave(on))
 	})
 }
+
+func TestPollsAndProbesIgnoreOtherNodes(t *testing.T) {
+	t.Parallel()
+	const s = time.Second
+	for _, c := range []struct {
+		kind               CallKind
+		setupTimeout, want time.Duration
+	}{{PausePoll, 5 * s, 20 * s}, {PausePoll, 300 * s, 200 * s}, {writeProbe, 300 * s, 120 * s}} {
+		synctest.Test(t, func(t *testing.T) {
+			on := stubSession(c.setupTimeout)
+			on.mayFailOver = true
+			answered := on.WatchCall(c.kind)
+			defer answered()
+			assert.Equal(t, c.want, timeToLeave(on), "%+v", c)
+		})
+	}
+}

@@ -30,7 +30,7 @@ type LazySetup interface {
 type Bindings struct {
 	Requests []Request              // one for each binding, beginning with those that most messages need
 	Route    func(key string) []int // the indexes of the requests that a routing key needs
-	Known    *sync.Map              // from Session.KnownBindings; the indexes are its keys
+	Known    *KnownBindings         // which uses the same indexes
 
 	mu            sync.Mutex
 	bound, wanted []bool                     // by index; a binding is wanted once a message has needed it
@@ -44,8 +44,8 @@ const (
 	// The background work has renewalSteps steps, about a second apart. After a slow step, it rests
 	// for restFactor times as long as the step took, so that a fleet does not saturate the broker.
 	renewalSteps, restFactor = 40, 4
-	// Writes hang if a single binding takes probeTimeout. After maxHang, an idle session gives up.
-	probeTimeout, maxHang = 5 * time.Second, 2 * time.Minute
+	// Writes hang if a single binding takes probeTimeout.
+	probeTimeout = 5 * time.Second
 )
 
 // BindRoute returns nil if the bindings for a routing key exist, or are known and writes hang.
@@ -73,7 +73,7 @@ func (s *Session) BindRoute(setup Setup, key string) <-chan struct{} {
 	for _, i := range unbound {
 		b.wanted[i] = true
 	}
-	known := !slices.ContainsFunc(unbound, func(i int) bool { _, ok := b.Known.Load(i); return !ok })
+	known := b.Known.HasAll(unbound...)
 	if b.rounds[s] == nil { // another session's round may be waiting for this login to end
 		b.rounds[s] = make(chan struct{})
 		go s.bindWanted(setup, run, unbound[0], known)
@@ -159,17 +159,9 @@ func (b *Bindings) bind(indexes []int, pipeline func(context.Context, ...Request
 	defer b.mu.Unlock()
 	for _, i := range indexes {
 		b.bound[i] = true
-		b.Known.Store(i, nil)
+		b.Known.Add(i)
 	}
 	return nil
-}
-
-// KnownBindings returns the named set of bindings that the program has made, which outlasts the
-// session. A caller that finds an object missing must remove the bindings that are in doubt.
-func (s *Session) KnownBindings(name string) *sync.Map {
-	stored, _ := s.config.KnownBindings.LoadOrStore(name, new(sync.Map))
-	known, _ := stored.(*sync.Map)
-	return known
 }
 
 // ProbeWrites repeats a binding, if it is known. If writes hang, the result is a channel that is
@@ -184,7 +176,7 @@ func (s *Session) ProbeWrites(ctx context.Context, binding Request, known bool) 
 	answered := make(chan struct{})
 	go func() {
 		defer close(answered)
-		stopTimeout := s.LeaveIfIdleAfter(maxHang)
+		stopTimeout := s.WatchCall(writeProbe)
 		defer stopTimeout()
 		_ = s.PipelineBestEffort(ctx, binding) // the caller binds again, and then gets the error
 	}()

@@ -40,8 +40,8 @@ type Session struct {
 	reconnector *Reconnector // nil if no Reconnector owns the session
 
 	lazySetups  atomic.Int32 // the setups whose left-out bindings are not all renewed yet
-	mayFailOver bool         // see watchForFailover
-	hasCalled   atomic.Bool  // watchForFailover has watched a call
+	mayFailOver bool         // see idleTimeouts.withOtherNode
+	hasCalled   atomic.Bool  // see dropIfOthersHaveLeft
 	overdue     atomic.Value // see causedFailover
 	needs       sync.Map     // the keys point to the functions given to KeepWhile
 

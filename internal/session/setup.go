@@ -1,7 +1,6 @@
 package session
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -35,10 +34,12 @@ func WithHelp(setup Setup, attributes ...any) []any {
 type setupRun struct {
 	startedAt time.Time
 	mayBeLazy bool
-	rechecks  int // see SetUpOrRecheck; guarded by setupMu, and passed on to the next run
-	done      chan struct{}
-	// The fields below are set before done is closed.
 
+	// SetUpOrRecheck sets these two fields, with setupMu held.
+	rechecks      int  // passed on to the next run
+	recheckWanted bool // the next run need not wait for setupRetryInterval
+
+	done               chan struct{} // closed when the fields below are set
 	endedAt            time.Time
 	prerequisiteDoneAt time.Time
 	leftOut            *Bindings // nil unless the run was lazy
@@ -57,17 +58,25 @@ func (s *Session) SetUp(ctx context.Context, setup Setup) error {
 // SetUpOrRecheck is like SetUp, but repeats an earlier run that found an object missing, which the
 // program may have declared since. After a few repetitions, setupRetryInterval applies as usual.
 func (s *Session) SetUpOrRecheck(ctx context.Context, setup Setup) error {
-	const maxRechecks = 3
 	calledAt := time.Now()
 	if err := s.SetUp(ctx, setup); !errors.Is(err, ErrMissing) {
 		return err
 	}
-	s.setupMu.Lock()
-	if r := s.setups[setup]; r != nil && r.startedAt.Before(calledAt) && r.rechecks < maxRechecks && !r.endedAt.IsZero() {
-		r.endedAt, r.rechecks = time.Time{}, r.rechecks+1 // SetUp has waited for this run, so it is done
-	}
-	s.setupMu.Unlock()
+	s.requestRecheck(setup, calledAt)
 	return s.SetUp(ctx, setup)
+}
+
+// requestRecheck lets a failed run be repeated at once, if it has started before the given time.
+func (s *Session) requestRecheck(setup Setup, startedBefore time.Time) {
+	const maxRechecks = 3
+	s.setupMu.Lock()
+	defer s.setupMu.Unlock()
+	r := s.setups[setup]
+	isOutdated := r != nil && r.startedAt.Before(startedBefore)
+	if isOutdated && !r.recheckWanted && r.rechecks < maxRechecks {
+		r.recheckWanted = true
+		r.rechecks++
+	}
 }
 
 // SetUpAgain is like SetUp, for a caller that found one of the setup's objects missing at the time
@@ -109,23 +118,32 @@ func (s *Session) ForgetSetUp(setup Setup) {
 func (s *Session) ensureSetupRun(setup Setup, missingAt time.Time, missingErr error) *setupRun {
 	s.setupMu.Lock()
 	defer s.setupMu.Unlock()
-	r := s.setups[setup]
-	if r == nil || isClosed(r.done) && s.needsRerun(setup, r, missingAt) {
-		r = &setupRun{startedAt: time.Now(), mayBeLazy: r == nil && missingErr == nil && setup.Needs() == nil, done: make(chan struct{})}
-		r.rechecks = cmp.Or(s.setups[setup], r).rechecks
-		s.setups[setup] = r
-		go s.runSetup(setup, r, missingAt, missingErr)
+	last := s.setups[setup]
+	if last != nil && !s.needsRerun(setup, last, missingAt) {
+		return last
 	}
+	r := &setupRun{startedAt: time.Now(), done: make(chan struct{})}
+	if last == nil {
+		r.mayBeLazy = missingErr == nil && setup.Needs() == nil
+	} else {
+		r.rechecks = last.rechecks
+	}
+	s.setups[setup] = r
+	go s.runSetup(setup, r, missingAt, missingErr)
 	return r
 }
 
-// needsRerun must be called with setupMu held, and only for a run that has finished.
+// needsRerun must be called with setupMu held.
 func (s *Session) needsRerun(setup Setup, last *setupRun, missingAt time.Time) bool {
+	if !isClosed(last.done) {
+		return false
+	}
 	if last.err != nil {
-		return time.Since(last.endedAt) > setupRetryInterval
+		return last.recheckWanted || time.Since(last.endedAt) > setupRetryInterval
 	}
 	prerequisite := s.setups[setup.Needs()]
-	return last.startedAt.Before(missingAt) || prerequisite != nil && prerequisite.startedAt.After(last.prerequisiteDoneAt)
+	prerequisiteRanAgain := prerequisite != nil && prerequisite.startedAt.After(last.prerequisiteDoneAt)
+	return last.startedAt.Before(missingAt) || prerequisiteRanAgain
 }
 
 func (s *Session) runSetup(setup Setup, r *setupRun, missingAt time.Time, missingErr error) {
@@ -177,10 +195,9 @@ func (s *Session) PipelineSetup(ctx context.Context, requests ...Request) error 
 		ctx, size = context.WithoutCancel(ctx), requestsPerPart
 	}
 	for part := range slices.Chunk(requests, size) {
-		stopTimeout, stopFailover := s.LeaveIfIdleAfter(s.config.SetupTimeout), s.watchForFailover()
+		answered := s.WatchCall(setupCall)
 		err := s.Pipeline(ctx, part...)
-		stopTimeout()
-		stopFailover()
+		answered()
 		if err != nil {
 			if r != nil && !ChannelRefused(err) {
 				r.setupUnanswered.Store(true)
