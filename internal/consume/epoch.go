@@ -21,6 +21,7 @@ import (
 type epoch struct {
 	session   *session.Session
 	queueInfo declare.QueueInfo
+	traits    queueTraits
 	paused    bool
 	initial   *subscription // nil if the queue is paused, or the rate limit or the breaker delays subscribing
 }
@@ -78,7 +79,7 @@ func (c *Subscriber) declareAndSubscribe(ctx context.Context, on *session.Sessio
 	if err != nil {
 		return nil, err
 	}
-	ep = &epoch{session: on, queueInfo: info}
+	ep = &epoch{session: on, queueInfo: info, traits: newQueueTraits(info, on.Version(), &c.config)}
 	state := c.config.Gate.State()
 	if state.PermitInterval > 0 && !c.WasReady() {
 		if err := c.peers.checkAccess(setupCtx, on); err != nil {
@@ -86,9 +87,13 @@ func (c *Subscriber) declareAndSubscribe(ctx context.Context, on *session.Sessio
 		}
 	}
 	if !ep.queueInfo.Temporary {
-		if ep.paused, err = c.startsPaused(setupCtx, on); ep.paused || err != nil || state.Wait > subscribeLeadTime && !c.mayAutoDelete(ep) {
+		ep.paused, err = c.startsPaused(setupCtx, on)
+		if ep.paused || err != nil {
 			return ep, err
 		}
+	}
+	if state.Wait > subscribeLeadTime && !ep.traits.mayAutoDelete {
+		return ep, nil // the consumer subscribes shortly before its next permit
 	}
 	ep.initial, err = c.openSubscription(ctx, setupCtx, ep)
 	return ep, err
@@ -106,10 +111,7 @@ func (c *Subscriber) subscribe(ctx context.Context, ep *epoch) (*subscription, e
 // openSubscription subscribes to the queue. ctx lasts until the consumer shuts down, and setupCtx
 // limits the calls to the broker.
 func (c *Subscriber) openSubscription(ctx, setupCtx context.Context, ep *epoch) (*subscription, error) {
-	s := newSubscription(ep.queueInfo, ep.session.Version())
-	s.mayAutoDelete = c.mayAutoDelete(ep)
-	s.preserveOrder = s.singleActive || s.maybeSingleActive && c.config.Concurrency == 1
-	c.choosePrefetch(s)
+	s := newSubscription(ep.traits, c.planPrefetch(ep.traits))
 	s.acks.size = ackBatchSize(s.prefetch, c.config.Concurrency)
 	// The other half of the spare prefetch is for new deliveries, and for messages being deferred.
 	s.scheduler = gate.NewScheduler[job](c.config.Gate, max(s.prefetch-c.config.Concurrency, 0)/2)
@@ -124,13 +126,6 @@ func (c *Subscriber) openSubscription(ctx, setupCtx context.Context, ep *epoch) 
 	unregister := ep.session.KeepWhile(func() bool { return classic || c.inProgress.Load() > 0 })
 	context.AfterFunc(s.contexts.Channel, unregister) //nolint:contextcheck // the subscription outlasts ctx
 	return s, nil
-}
-
-// mayAutoDelete reports whether the broker could delete the queue while it has no consumer. A
-// passive consumer declares nothing, and so does not know whether its queue is auto-delete. It
-// assumes that every classic queue is. Other queue types cannot be auto-delete.
-func (c *Subscriber) mayAutoDelete(ep *epoch) bool {
-	return ep.queueInfo.Temporary || c.config.Passive && ep.queueInfo.Classic
 }
 
 // runEpoch waits until the start channel is closed, and then handles messages or waits out a pause.

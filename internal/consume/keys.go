@@ -86,16 +86,16 @@ func (c *Subscriber) receiveOrWait(ctx context.Context, s *subscription, step ga
 	if step.Wait != gate.UnknownWait {
 		wake.timeout = time.After(step.Wait)
 	}
-	raw, settled, err := s.next(ctx, wake)
-	if settled != nil {
-		message := c.receive(new(raw))
-		key, deferredUntil := message.Key()
-		s.scheduler.Add(key, deferredUntil, job{raw, settled, message})
+	j, received, err := s.next(ctx, wake)
+	if received {
+		j.message = c.receive(new(j.raw))
+		key, deferredUntil := j.message.Key()
+		s.scheduler.Add(key, deferredUntil, j)
 	}
 	if errors.Is(err, errWoken) {
 		return true, nil
 	}
-	return settled != nil, err
+	return received, err
 }
 
 // startDeferral republishes a message in the background. That takes none of the handler slots.

@@ -41,29 +41,42 @@ var errResubscribe = errors.New("the subscription does not suit the gate")
 // SetMaxPermitWait overrides defaultMaxPermitWait. Tests call it before Consume.
 func (c *Subscriber) SetMaxPermitWait(d time.Duration) { c.maxPermitWait = d }
 
-func (c *Subscriber) choosePrefetch(s *subscription) {
-	config, state := &c.config, c.config.Gate.State()
-	s.prefetch, s.maxPermitWait, s.maxPrefetchWindow = config.Prefetch, c.maxPermitWait, maxPrefetchWindow
-	if s.consumerTimeout > 0 {
-		s.maxPermitWait = min(s.maxPermitWait, s.consumerTimeout/3)
+// A prefetchPlan says how many messages a subscription takes, and how long they may wait for their
+// permits. Another plan needs another subscription.
+type prefetchPlan struct {
+	prefetch          int
+	oneShot           bool          // the subscription takes one message, and delays its ack until after the cancel
+	maxPermitWait     time.Duration // the limit for waitedForPermits
+	maxPrefetchWindow time.Duration // resubscribe if the rate limit would keep prefetched messages waiting longer
+}
+
+// planPrefetch returns the plan that suits the current supply of permits.
+func (c *Subscriber) planPrefetch(queue queueTraits) prefetchPlan {
+	config := &c.config
+	state := config.Gate.State()
+	plan := prefetchPlan{prefetch: config.Prefetch, maxPermitWait: c.maxPermitWait, maxPrefetchWindow: maxPrefetchWindow}
+	if queue.consumerTimeout > 0 {
+		plan.maxPermitWait = min(plan.maxPermitWait, queue.consumerTimeout/3)
 	}
 	if state.PermitInterval > 0 {
 		permits := func(in time.Duration) int {
 			return int(min(max(in/state.PermitInterval, 1), time.Duration(config.Prefetch)))
 		}
-		s.prefetch = permits(prefetchWindow)
-		if c.slowHandlers || s.singleActive { // messages in running handlers also use up the prefetch
-			s.prefetch = max(s.prefetch, min(s.prefetch+config.Concurrency, permits(s.maxPermitWait/2)))
-			s.maxPrefetchWindow = max(maxPrefetchWindow, s.maxPermitWait*3/4)
+		plan.prefetch = permits(prefetchWindow)
+		if c.slowHandlers || queue.singleActive { // messages in running handlers also use up the prefetch
+			withRunning := min(plan.prefetch+config.Concurrency, permits(plan.maxPermitWait/2))
+			plan.prefetch = max(plan.prefetch, withRunning)
+			plan.maxPrefetchWindow = max(maxPrefetchWindow, plan.maxPermitWait*3/4)
 		}
 	}
 	switch {
-	case s.mayAutoDelete:
-		s.prefetch = max(s.prefetch, config.Concurrency)
+	case queue.mayAutoDelete:
+		plan.prefetch = max(plan.prefetch, config.Concurrency)
 	case state.Tripped || state.PermitInterval > maxPrefetchWindow:
-		s.prefetch, s.oneShot = 1, true
-		s.acks.delay() // an ack would make the broker send a second message
+		plan.prefetch = 1
+		plan.oneShot = true
 	}
+	return plan
 }
 
 func (s *subscription) getsPermitsSoon(state gate.State) bool {

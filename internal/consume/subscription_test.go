@@ -16,7 +16,7 @@ import (
 
 // newRecordedSubscription returns a subscription without a channel, and the acks that it sends.
 func newRecordedSubscription(contexts Lifetimes) (*subscription, *[]ackFrame) {
-	s, frames := newSubscription(declare.QueueInfo{}, "4.3.6"), new([]ackFrame)
+	s, frames := newSubscription(newQueueTraits(declare.QueueInfo{}, "4.3.6", new(Config)), prefetchPlan{}), new([]ackFrame)
 	s.contexts, s.acks.size = contexts, 10
 	s.acks.sendAck = func(tag uint64, multiple bool) error {
 		*frames = append(*frames, ackFrame{tag, multiple})
@@ -56,10 +56,10 @@ func TestRedeliveredMessageIsAcknowledgedAtOnce(t *testing.T) {
 		deliveries <- amqp.Delivery{DeliveryTag: 2}
 		s.deliveries = deliveries
 		for _, want := range []time.Duration{0, time.Millisecond} {
-			raw, _, err := s.next(t.Context(), wakeup{})
+			j, _, err := s.next(t.Context(), wakeup{})
 			require.NoError(t, err)
 			began := time.Now()
-			require.NoError(t, raw.Ack(false))
+			require.NoError(t, j.raw.Ack(false))
 			assert.Equal(t, want, time.Since(began))
 		}
 	})

@@ -35,7 +35,7 @@ func TestDeliveryLimitOfAQueue(t *testing.T) {
 		"a negative limit":  {limited(-1), "4.3.6", declare.NoDeliveryLimit / 2, 9, true},
 		"a classic queue":   {declare.QueueInfo{Classic: true}, "4.0.5", 10, never, true},
 	} {
-		s := newSubscription(c.info, c.version)
+		s := newSubscription(newQueueTraits(c.info, c.version, new(Config)), prefetchPlan{})
 		assert.Equal(t, c.poison, s.poisonCandidates.minDeliveryCount, name)
 		assert.Equal(t, c.nearLimit, s.nearLimitCount, name)
 		assert.Equal(t, c.requeueIsFree, s.requeueIsFree, name)
@@ -72,9 +72,7 @@ func TestPrefetchSuitsTheQueueAndTheRate(t *testing.T) {
 	} {
 		g := gate.New(gate.Config{Interval: c.interval, Alone: true})
 		subscriber := &Subscriber{config: Config{Gate: g, Prefetch: 100, Concurrency: 10, Passive: c.passive}, maxPermitWait: defaultMaxPermitWait}
-		got := newSubscription(c.info, "4.3.6")
-		got.mayAutoDelete = subscriber.mayAutoDelete(&epoch{queueInfo: c.info})
-		subscriber.choosePrefetch(got)
+		got := subscriber.planPrefetch(newQueueTraits(c.info, "4.3.6", &subscriber.config))
 		assert.Equal(t, c.prefetch, got.prefetch, name)
 		assert.Equal(t, c.oneShot, got.oneShot, name)
 		assert.Equal(t, c.wait, got.maxPermitWait, name)

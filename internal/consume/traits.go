@@ -1,0 +1,79 @@
+package consume
+
+import (
+	"math"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/table"
+	"github.com/rabbitladder/ladder/internal/version"
+)
+
+// queueTraits are the facts about a queue that decide how a subscription may end, and how it gives
+// messages back. They do not change during an epoch.
+type queueTraits struct {
+	singleActive bool // the queue is known to have x-single-active-consumer
+	// maybeSingleActive is also true if the queue's arguments are unknown. A subscription is then
+	// cancelled only after its handlers have finished, so that the next consumer's handlers never
+	// run at the same time. That is always safe. The only cost is that a shutdown takes longer to
+	// hand the prefetched messages to other consumers.
+	maybeSingleActive bool
+	preserveOrder     bool // the next consumer must get requeued messages first
+
+	mayAutoDelete   bool          // the broker could delete the queue while it has no consumer
+	consumerTimeout time.Duration // the queue's x-consumer-timeout, or 0
+
+	requeueIsFree  bool  // a requeue does not count towards a delivery limit
+	nearLimitCount int64 // from this x-delivery-count on, a message is near the delivery limit
+	poisonCount    int64 // from this x-delivery-count on, a message is a poison candidate
+}
+
+func newQueueTraits(info declare.QueueInfo, brokerVersion string, config *Config) queueTraits {
+	argumentsUnknown := info.Arguments == nil
+	singleActive := info.Arguments[declare.SingleActive] == true
+	mayNeedOrder := argumentsUnknown && config.Concurrency == 1
+	// A passive consumer declares nothing, and so does not know whether its queue is auto-delete. It
+	// assumes that every classic queue is. Other queue types cannot be auto-delete.
+	assumeAutoDelete := config.Passive && info.Classic
+	timeoutMillis, _ := table.Integer(info.Arguments["x-consumer-timeout"])
+	return queueTraits{
+		singleActive:      singleActive,
+		maybeSingleActive: singleActive || argumentsUnknown,
+		preserveOrder:     singleActive || mayNeedOrder,
+		mayAutoDelete:     info.Temporary || assumeAutoDelete,
+		consumerTimeout:   time.Duration(timeoutMillis) * time.Millisecond,
+		requeueIsFree:     info.Classic || version.NackSkipsDeliveryLimit(brokerVersion),
+		nearLimitCount:    nearLimitCount(info, brokerVersion),
+		poisonCount:       max(deliveryLimit(info, brokerVersion)/2, 1),
+	}
+}
+
+// defaultDeliveryLimit is RabbitMQ's default since 4.0.
+const defaultDeliveryLimit = 20
+
+func deliveryLimit(info declare.QueueInfo, brokerVersion string) int64 {
+	limit, given := table.Integer(info.Arguments["x-delivery-limit"])
+	switch {
+	case !given && !version.Before(brokerVersion, 4, 0, 0):
+		return defaultDeliveryLimit
+	case !given || limit < 0: // a negative number means no limit
+		return declare.NoDeliveryLimit
+	default:
+		return limit
+	}
+}
+
+func nearLimitCount(info declare.QueueInfo, brokerVersion string) int64 {
+	switch {
+	case info.Classic || !version.NackSkipsDeliveryLimit(brokerVersion):
+		// No message needs special care: a classic queue has no delivery limit, and before RabbitMQ
+		// 4.3 a nack counts towards the limit just as a channel close does.
+		return math.MaxInt64
+	case info.Arguments == nil:
+		return 1 // the delivery limit is unknown
+	default:
+		// Be cautious, because a policy can lower the delivery limit.
+		limit := min(deliveryLimit(info, brokerVersion), defaultDeliveryLimit)
+		return limit/2 - 1
+	}
+}
