@@ -1,7 +1,9 @@
 package timer
 
 import (
+	"cmp"
 	"context"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -43,4 +45,30 @@ func ClaimRetriesSQL(t *Timers) string { return forceIndexScanSQL + ";" + t.inSc
 func NewPunctualBudget() (take func(int64) func(int64), wait func(context.Context) error) {
 	b := newByteBudget(maxPunctualWait)
 	return b.take, b.wait
+}
+
+// RecordGroups reports and records an attempt to send groups of outbox rows, as a relay does. Each
+// group is a list of errors. The rows have the destination "mail", and are taken in order.
+func RecordGroups(ctx context.Context, t *Timers, pool *pgxpool.Pool, config RelayConfig, rows []Scheduled, groups ...[]error) {
+	relay := &Relay{
+		timers:   t,
+		pool:     &relayPool{pool, pool},
+		logger:   cmp.Or(config.Logger, slog.New(slog.DiscardHandler)),
+		observer: cmp.Or[Observer](config.Observer, NopObserver{}),
+	}
+	d := &dispatcher{Relay: relay, inFlight: map[string]int{}}
+	all := outcome{recorded: func() {}}
+	for _, errs := range groups {
+		timers := make([]claimedTimer, len(errs))
+		for i := range timers {
+			timers[i].Destination = "mail"
+			timers[i].key = rows[i].Key
+			timers[i].Publishing.MessageId = rows[i].MessageID
+		}
+		rows = rows[len(errs):]
+		group := newGroupOutcome(timers, errs)
+		d.report(group)
+		all.groups = append(all.groups, group)
+	}
+	d.recordOutcomes(ctx, []outcome{all})
 }

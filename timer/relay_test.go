@@ -402,3 +402,21 @@ func TestPruningContinuesOnlyAfterAFullBatch(t *testing.T) {
 		require.Equal(t, want.wait, wait)
 	}
 }
+
+// The commit fails after the relay has read the row, so the timer can still be cancelled.
+func TestAClaimThatFailsToCommitSendsNothing(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.run(`CREATE FUNCTION ladder.refuse() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN RAISE 'no commit'; END$$;
+		CREATE CONSTRAINT TRIGGER refuse AFTER INSERT ON ladder.outbox INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION ladder.refuse()`)
+	s.schedule(timer.Timer{Destination: "mail"})
+	logged := make(brokertest.Log, 100)
+	observer := newWatcher()
+	config := timer.RelayConfig{Logger: slog.New(slog.NewTextHandler(logged, nil)), Observer: observer}
+	stop := s.relay(newPublisher(t, brokertest.VHost(t)), config)
+	logged.WaitFor(t, "no commit")
+	stop()
+	require.Empty(t, observer.sent)
+	require.Empty(t, observer.failed)
+	require.Equal(t, 1, s.count("timers"))
+}
