@@ -78,36 +78,7 @@ const (
 	pruneInterval    = time.Hour
 )
 
-// Statements that claim timers, which means moving them to the outbox table for this relay to send.
-// A claim commits before its messages are published, so that they cannot be cancelled while they
-// are being sent. The statements use ANY (ARRAY (...)) because with IN (SELECT ... LIMIT),
-// PostgreSQL can lock more rows than the limit.
-//
-// While any old transaction is open, PostgreSQL keeps the index entries of deleted rows, which slow
-// scans down. claimRecentSQL runs often, so it avoids most of these entries by reading only the
-// timers that fell due in the last ten seconds.
-var (
-	claimRecentSQL = deleteTimersSQL + lockDueTimersSQL("ladder.timers", "due", `due <= now() AND due > now() - interval '10 s'`) + moveToOutboxSQL
-	claimOldSQL    = deleteTimersSQL + lockDueTimersSQL("ladder.timers", "due", `due <= now() - interval '10 s'`) + moveToOutboxSQL
-
-	// claimRetriesSQL claims messages that have failed or were given back, and those of relays that died.
-	claimRetriesSQL = `
-UPDATE ladder.outbox SET retry_at = ` + leaseSQL + `, attempts = attempts + 1 WHERE ctid = ANY (ARRAY (` +
-		lockDueTimersSQL("ladder.outbox", "retry_at", `retry_at > '-infinity' AND retry_at <= now()`) + `))` + returningMessageSQL
-)
-
 const (
-	deleteTimersSQL = `
-WITH gone AS (DELETE FROM ladder.timers WHERE ctid = ANY (ARRAY (`
-	moveToOutboxSQL = `)) RETURNING ` + timerColumnsSQL + `)
-INSERT INTO ladder.outbox (` + timerColumnsSQL + `, retry_at) SELECT ` + timerColumnsSQL + `, ` + leaseSQL + ` FROM gone` + returningMessageSQL
-	timerColumnsSQL = `destination, key, due, message_id, content_type, headers, body`
-
-	returningMessageSQL = `
-RETURNING ` + messageColumnsSQL
-	messageColumnsSQL = `destination, key, message_id::text, content_type, headers, body,
-    (extract(epoch FROM due) * 1e6)::bigint, (extract(epoch FROM clock_timestamp() - due) * 1e6)::bigint`
-
 	// untilNextTimerSQL returns the microseconds until the next timer is due, by the database's clock.
 	untilNextTimerSQL = `
 SELECT coalesce(` + requireWritableSQL + `, (extract(epoch FROM min(due) - clock_timestamp()) * 1e6)::bigint)
@@ -123,26 +94,6 @@ FROM ladder.timers WHERE due > now() - interval '10 s'`
 const resetRetryTimesSQL = `
 UPDATE ladder.outbox SET retry_at = now() WHERE retry_at > now() + interval '30 s'
 AND retry_at > clock_timestamp() + greatest(interval '30 s', power(2, least(attempts - 1, 12)) * interval '1 s')`
-
-// Statements that record the result of a publish.
-const (
-	deleteSentSQL = `DELETE FROM ladder.outbox USING ` + joinRowKeysSQL
-
-	// recordUnsentSQL doubles the retry delay with each attempt, from one second to about an hour.
-	// The delay has jitter, so that messages refused by a full queue are not all retried together.
-	// After the last attempt, retry_at is set to -infinity, which means that the timer is
-	// unsendable. Relays of older releases treat that value as due, so they still send the timer
-	// after a downgrade.
-	//
-	// A message without an error is given back: it is due at once, and its backoff does not grow. The
-	// unwritten messages of a group have the same jitter, so that they stay together.
-	recordUnsentSQL = `
-UPDATE ladder.outbox AS o SET error = coalesce(nullif(failed.error, ''), o.error), attempts = o.attempts - (failed.error = '' AND o.attempts > 1)::int,
-    retry_at = CASE WHEN failed.error = '' THEN now() - failed.jitter * interval '1 s' WHEN o.attempts >= failed.last THEN '-infinity'
-    ELSE now() + power(2, least(o.attempts - 1, 12)) * (1 - failed.jitter / 2) * interval '1 s' END
-FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::int[], $6::float8[]) AS failed (d, k, id, error, last, jitter)
-WHERE ` + hasRowKeySQL
-)
 
 // resendAllSQL gives all unsendable timers another attempt. Each relay executes it at startup,
 // because the new relay may allow larger messages than the relay that gave up.

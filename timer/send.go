@@ -1,0 +1,119 @@
+package timer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/inside"
+)
+
+// An outcome is the result of an attempt to send a sequence of messages.
+type outcome struct {
+	groups   []groupOutcome
+	recorded func()
+}
+
+// A groupOutcome is the part of an outcome for one group, or for a timer that is in no group. Groups
+// share a sequence only for writing. Each fails, or is given back, on its own.
+type groupOutcome struct {
+	timers   []claimedTimer
+	errs     []error // for each timer
+	giveBack bool    // the messages with an error have not failed, but their turn has not come
+}
+
+func newGroupOutcome(timers []claimedTimer, errs []error) groupOutcome {
+	first := cmp.Or(errs...)
+	outOfTime := errors.Is(first, inside.Of(largestLadder).ErrBacklog()) || errors.Is(first, context.Canceled)
+	return groupOutcome{timers: timers, errs: errs, giveBack: outOfTime && ladder.SafeToRetry(first)}
+}
+
+// startSending sends a batch in the background. After publishTimeout, the batch frees its remaining
+// slots, to make room for other timers.
+func (d *dispatcher) startSending(batch []claimedTimer) {
+	if len(batch) == 0 {
+		return
+	}
+	for _, c := range batch {
+		d.addInFlight(c.Destination, 1)
+	}
+	freeSlots := releaseWithin(publishTimeout, int64(len(batch)), d.slots.Release)
+	freeBytes := d.budget.take(sizeOf(batch))
+	for _, sequence := range splitIntoSequences(batch) {
+		size := sizeOf(sequence)
+		free := func() {
+			freeSlots(int64(len(sequence)))
+			freeBytes(size)
+		}
+		d.senders.Go(func() { d.send(sequence, free) })
+	}
+}
+
+// send publishes a sequence, and reports the outcome. After publishTimeout, it writes no more. It
+// still waits for the confirms of its written messages, which another attempt would duplicate, and
+// then gives back the others. free is called when the outcome is recorded.
+func (d *dispatcher) send(sequence []claimedTimer, free func()) {
+	var rows rowKeys
+	for _, c := range sequence {
+		rows.add(c.Destination, c.key, c.Publishing.MessageId)
+	}
+	d.leases.Store(&rows, nil)
+	errs := d.publish(sequence)
+	var groups []groupOutcome
+	for start, end := range groupBounds(sequence) {
+		group := newGroupOutcome(sequence[start:end], errs[start:end])
+		d.report(group)
+		groups = append(groups, group)
+	}
+	recorded := func() {
+		d.leases.Delete(&rows)
+		free()
+	}
+	d.outcomes <- outcome{groups: groups, recorded: recorded}
+}
+
+// report tells the observer about a group's messages, and stops counting them as in flight.
+func (d *dispatcher) report(group groupOutcome) {
+	for i, c := range group.timers {
+		err := group.errs[i]
+		if err == nil {
+			d.observer.TimerSent(c.Destination, time.Since(c.At))
+		} else if !group.giveBack {
+			d.observer.TimerFailed(c.Destination, err)
+		}
+		if destination := c.Destination; errors.Is(err, ladder.ErrNacked) {
+			// Keep counting the message for a while, so that a destination with a full queue stays
+			// congested and the schedules of other destinations go first.
+			time.AfterFunc(publishTimeout, func() { d.addInFlight(destination, -1) })
+		} else {
+			d.addInFlight(destination, -1)
+		}
+	}
+}
+
+// publish sends the timers in the given order, and returns an error or nil for each. The first nack
+// is an error, so that the relay retries with its own backoff. If one of a destination's queues is
+// full, each quick retry by the publisher would put a duplicate into the other queues.
+func (d *dispatcher) publish(sequence []claimedTimer) []error {
+	if err := sequence[0].headersErr; err != nil {
+		return []error{err} // such a timer is alone in its sequence
+	}
+	ctx, cancel := context.WithTimeout(d.writing, publishTimeout)
+	defer cancel()
+	messages := make([]ladder.Message, len(sequence))
+	for i, c := range sequence {
+		messages[i] = c.Message
+	}
+	err := d.publisher.PublishBatch(ctx, messages, toExchanges, inside.Of(largestLadder).ForRelay(d.finishing.Done()))
+	errs := slices.Repeat([]error{err}, len(sequence))
+	if batch, ok := errors.AsType[*ladder.BatchError](err); ok {
+		clear(errs) // the messages that are not in batch.Failed were confirmed
+		for _, failed := range batch.Failed {
+			errs[failed.Index] = failed.Err
+		}
+	}
+	return errs
+}
