@@ -24,7 +24,8 @@ var (
 	claimRecentSQL = deleteTimersSQL + lockDueTimersSQL("ladder.timers", "due", `due <= now() AND due > now() - interval '10 s'`) + moveToOutboxSQL
 	claimOldSQL    = deleteTimersSQL + lockDueTimersSQL("ladder.timers", "due", `due <= now() - interval '10 s'`) + moveToOutboxSQL
 
-	// claimRetriesSQL claims messages that have failed or were given back, and those of relays that died.
+	// claimRetriesSQL claims messages that have failed or were given back, and those of relays that
+	// died.
 	claimRetriesSQL = `
 UPDATE ladder.outbox SET retry_at = ` + leaseSQL + `, attempts = attempts + 1 WHERE ctid = ANY (ARRAY (` +
 		lockDueTimersSQL("ladder.outbox", "retry_at", `retry_at > '-infinity' AND retry_at <= now()`) + `))` + returningMessageSQL
@@ -58,32 +59,18 @@ type claimedTimer struct {
 }
 
 // publishDue claims and sends timers until a claim returns less than a full batch. The results are
-// the number of claimed rows and the duration of the last claim. During an outage of the broker,
-// publishDue claims nothing, because a claimed timer can no longer be cancelled.
-func (d *dispatcher) publishDue(ctx context.Context) (claimed int, took time.Duration, err error) {
+// the number of claimed rows and the duration of the last claim.
+func (d *dispatcher) publishDue(untilStop context.Context) (claimed int, took time.Duration, err error) {
 	for {
-		if err := d.budget.wait(ctx); err != nil {
-			return claimed, took, err
-		}
-		if err := d.slots.Acquire(ctx, batchSize); err != nil {
-			return claimed, took, err
-		}
-		if err := d.publisher.Ping(ctx); err != nil {
-			d.slots.Release(batchSize)
+		if err := d.acquireBatchSlots(untilStop); err != nil {
 			return claimed, took, err
 		}
 		begun := time.Now()
-		// A cancelled claim can leave timers unsent until their leases end, so it may outlast ctx.
-		claiming, cancel := context.WithCancel(d.writing)
-		silence := time.AfterFunc(databaseTimeout, cancel)
-		batch, rows, err := d.claim(claiming, d, func() { silence.Reset(databaseTimeout) }) //nolint:contextcheck // see above
-		cancel()
-		if !silence.Stop() && err != nil {
-			err = fmt.Errorf("no answer from the database for %v: %w", databaseTimeout, err)
-		}
+		batch, rows, err := d.claimBatch() //nolint:contextcheck // a claim outlasts the order to stop
 		took = time.Since(begun)
-		d.slots.Release(int64(batchSize - len(batch)))
-		d.startSending(batch) //nolint:contextcheck // sending outlasts ctx too
+		unusedSlots := batchSize - len(batch)
+		d.slots.Release(int64(unusedSlots))
+		d.startSending(batch) //nolint:contextcheck // sending outlasts the order to stop
 		claimed += rows
 		if err != nil || rows < batchSize {
 			return claimed, took, err
@@ -91,8 +78,42 @@ func (d *dispatcher) publishDue(ctx context.Context) (claimed int, took time.Dur
 	}
 }
 
+// acquireBatchSlots waits until the dispatcher can send a full batch, and takes batchSize slots
+// unless it fails. It also waits during an outage of the broker, because a claimed timer can no
+// longer be cancelled.
+func (d *dispatcher) acquireBatchSlots(untilStop context.Context) error {
+	if err := d.budget.wait(untilStop); err != nil {
+		return err
+	}
+	if err := d.slots.Acquire(untilStop, batchSize); err != nil {
+		return err
+	}
+	if err := d.publisher.Ping(untilStop); err != nil {
+		d.slots.Release(batchSize)
+		return err
+	}
+	return nil
+}
+
+// claimBatch runs one claim, and cancels it if the database sends no row for databaseTimeout. After
+// the order to stop, the claim continues until writeCutoff, because a cancelled claim can leave
+// timers unsent until their leases end.
+func (d *dispatcher) claimBatch() (batch []claimedTimer, rows int, err error) {
+	untilSilence, cancel := context.WithCancel(d.untilWriteCutoff)
+	defer cancel()
+	silence := time.AfterFunc(databaseTimeout, cancel)
+	gotRow := func() { silence.Reset(databaseTimeout) }
+	batch, rows, err = d.claim(untilSilence, d, gotRow)
+	timedOut := !silence.Stop()
+	if timedOut && err != nil {
+		err = fmt.Errorf("no answer from the database for %v: %w", databaseTimeout, err)
+	}
+	return batch, rows, err
+}
+
 func (r *Relay) newClaimFunc(statement string) claimFunc {
-	statement, renew := r.timers.inSchema(statement), r.timers.inSchema(renewSlowClaimSQL)
+	statement = r.timers.inSchema(statement)
+	renew := r.timers.inSchema(renewSlowClaimSQL)
 	return func(ctx context.Context, _ *dispatcher, gotRow func()) (batch []claimedTimer, rows int, err error) {
 		err = r.pool.withIndexScans(ctx, func(b *pgx.Batch) {
 			b.Queue(statement).Query(func(rows pgx.Rows) (err error) {
@@ -113,23 +134,30 @@ func collectClaimed(rows pgx.Rows, gotRow func()) ([]claimedTimer, error) {
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (claimedTimer, error) {
 		gotRow()
 		var (
-			destination, key, id, contentType string
-			object, body                      []byte
-			due, late                         int64
+			c           claimedTimer
+			headersJSON []byte
+			lateMicros  int64
 		)
-		err := row.Scan(&destination, &key, &id, &contentType, &object, &body, &due, &late)
-		var headers map[string]string
-		var invalid error
-		if err := json.Unmarshal(object, &headers); err != nil {
-			invalid = &ladder.PublishError{Err: fmt.Errorf("%w: the headers must be a JSON object of strings: %w", ladder.ErrInvalidMessage, err)}
-		}
-		table := make(amqp.Table, len(headers))
-		for name, value := range headers {
-			table[name] = value
-		}
-		return claimedTimer{ladder.Message{
-			Destination: destination, At: time.Now().Add(-time.Duration(late) * time.Microsecond),
-			Publishing: amqp.Publishing{MessageId: id, ContentType: contentType, Headers: table, Body: body},
-		}, key, due, invalid}, err
+		p := &c.Publishing
+		err := row.Scan(&c.Destination, &c.key, &p.MessageId, &p.ContentType, &headersJSON, &p.Body, &c.dueMicros, &lateMicros)
+		p.Headers, c.headersErr = parseStoredHeaders(headersJSON)
+		late := time.Duration(lateMicros) * time.Microsecond
+		c.At = time.Now().Add(-late)
+		return c, err
 	})
+}
+
+// parseStoredHeaders decodes the column "headers". Its error makes the timer unsendable.
+func parseStoredHeaders(headersJSON []byte) (amqp.Table, error) {
+	var headers map[string]string
+	err := json.Unmarshal(headersJSON, &headers)
+	if err != nil {
+		reason := fmt.Errorf("%w: the headers must be a JSON object of strings: %w", ladder.ErrInvalidMessage, err)
+		err = &ladder.PublishError{Err: reason}
+	}
+	table := make(amqp.Table, len(headers))
+	for name, value := range headers {
+		table[name] = value
+	}
+	return table, err
 }

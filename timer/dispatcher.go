@@ -9,8 +9,23 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
+// A dispatcher begins no claim after its relay is told to stop. Work in progress continues until
+// these cutoffs, which count from the order to stop.
+const (
+	// writeCutoff ends claims, lease renewals, and the writing of messages to the broker.
+	writeCutoff = publishTimeout / 2
+	// confirmCutoff ends the wait for the confirms of written messages.
+	confirmCutoff = publishTimeout
+	// recordCutoff ends the recording of outcomes.
+	recordCutoff = confirmCutoff + databaseTimeout
+)
+
 // A dispatcher claims due messages with one claimFunc, publishes them, and records the outcomes. A
 // relay runs several dispatchers, so that new timers do not wait behind a backlog or retries.
+//
+// One goroutine claims batches (claim.go), and starts a sender for each sequence of a batch
+// (send.go). The senders pass their outcomes to one goroutine that records them (record.go).
+// outbox.go shows what each step does to a row.
 type dispatcher struct {
 	*Relay
 	claim claimFunc
@@ -22,8 +37,8 @@ type dispatcher struct {
 	senders  sync.WaitGroup
 	leases   sync.Map // the keys are the *rowKeys that renewLeases covers
 
-	// Both contexts outlast the order to stop. The first ends sooner, to leave time for confirms.
-	writing, finishing context.Context
+	untilWriteCutoff   context.Context
+	untilConfirmCutoff context.Context
 
 	mu sync.Mutex
 	// inFlight counts, by destination, the messages that await a confirm or were recently nacked.
@@ -33,7 +48,8 @@ type dispatcher struct {
 func (d *dispatcher) addInFlight(destination string, change int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.inFlight[destination] += change; d.inFlight[destination] == 0 {
+	d.inFlight[destination] += change
+	if d.inFlight[destination] == 0 {
 		delete(d.inFlight, destination)
 	}
 }
@@ -54,9 +70,9 @@ func (d *dispatcher) congestedDestinations() []string {
 	return destinations
 }
 
-// runDispatcher creates a dispatcher, and passes it to step repeatedly until ctx ends.
-// runDispatcher returns when all outcomes are recorded.
-func (r *Relay) runDispatcher(ctx context.Context, c claimFunc, budget *byteBudget, step func(context.Context, *dispatcher) (time.Duration, error)) {
+// runDispatcher creates a dispatcher, and passes it to step repeatedly until the relay is told to
+// stop. runDispatcher returns when all outcomes are recorded.
+func (r *Relay) runDispatcher(untilStop context.Context, c claimFunc, budget *byteBudget, step func(context.Context, *dispatcher) (time.Duration, error)) {
 	d := &dispatcher{
 		Relay:    r,
 		claim:    c,
@@ -64,28 +80,20 @@ func (r *Relay) runDispatcher(ctx context.Context, c claimFunc, budget *byteBudg
 		budget:   budget,
 		outcomes: make(chan outcome, maxInFlight),
 		inFlight: map[string]int{},
+
+		untilWriteCutoff:   outlast(untilStop, writeCutoff),
+		untilConfirmCutoff: outlast(untilStop, confirmCutoff),
 	}
-	d.writing, d.finishing = outlast(ctx, publishTimeout/2), outlast(ctx, publishTimeout)
-	recording := outlast(ctx, publishTimeout+databaseTimeout)
+	untilRecordCutoff := outlast(untilStop, recordCutoff)
 	go func() {
 		defer close(d.outcomes)
-		r.loop(ctx, func(ctx context.Context) (time.Duration, error) { return step(ctx, d) })
+		r.loop(untilStop, func(ctx context.Context) (time.Duration, error) { return step(ctx, d) })
 		d.senders.Wait()
 	}()
-	for renew := time.Tick(renewInterval); ; {
-		select {
-		case <-renew:
-			d.renewLeases(d.writing) //nolint:contextcheck // it is derived from ctx
-		case first, open := <-d.outcomes:
-			if !open {
-				return
-			}
-			d.recordOutcomes(recording, d.collectOutcomes(first))
-		}
-	}
+	d.recordAndRenew(untilRecordCutoff)
 }
 
-// outlast returns a context that ends the given time after ctx.
+// outlast returns a context that is cancelled the given time after ctx has ended.
 func outlast(ctx context.Context, by time.Duration) context.Context {
 	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	context.AfterFunc(ctx, func() { time.AfterFunc(by, cancel) })
@@ -106,7 +114,9 @@ func (r *Relay) publishOnTime(ctx context.Context, c claimFunc, untilNext stepFu
 		}
 		// Each due row is locked by another transaction or has a congested destination. Skipping
 		// many rows is expensive, so the longer the claim took, the longer the relay waits.
-		return min(max(lockedRetryDelay, 4*took), maxWait) + rand.N(lockedRetryDelay), err
+		wait = max(lockedRetryDelay, 4*took)
+		jitter := rand.N(lockedRetryDelay)
+		return min(wait, maxWait) + jitter, err
 	})
 }
 
@@ -122,6 +132,7 @@ func (r *Relay) publishBacklog(ctx context.Context, c claimFunc) {
 		}
 		// Poll less often while claims are slow, to reduce the load on the database. Claims get
 		// slow when a long transaction keeps PostgreSQL from removing dead rows.
-		return min(max(pollInterval, 10*took), slowPollInterval), err
+		wait := max(pollInterval, 10*took)
+		return min(wait, slowPollInterval), err
 	})
 }

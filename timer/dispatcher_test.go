@@ -34,10 +34,10 @@ func TestAStoppedDispatcherLeavesTimeForConfirms(t *testing.T) {
 		t.Helper()
 		<-ctx.Done()
 		stopped := time.Now()
-		<-d.writing.Done()
+		<-d.untilWriteCutoff.Done()
 		require.Equal(t, 5*time.Second, time.Since(stopped))
-		require.ErrorIs(t, d.writing.Err(), context.Canceled, "only this error gives messages back")
-		<-d.finishing.Done()
+		require.ErrorIs(t, d.untilWriteCutoff.Err(), context.Canceled, "only this error gives messages back")
+		<-d.untilConfirmCutoff.Done()
 		require.Equal(t, 10*time.Second, time.Since(stopped))
 	})
 }

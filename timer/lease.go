@@ -23,12 +23,18 @@ const (
 WHERE (SELECT clock_timestamp() > now() + interval '1 s') AND retry_at >= now() + interval '30 s' AND xmin = pg_current_xact_id_if_assigned()::xid`
 )
 
+// keepLeased makes renewLeases cover the rows until stopRenewing is called.
+func (d *dispatcher) keepLeased(rows *rowKeys) (stopRenewing func()) {
+	d.leases.Store(rows, nil)
+	return func() { d.leases.Delete(rows) }
+}
+
 // renewLeases must not run while outcomes are recorded, or it could overwrite their retry times.
 func (d *dispatcher) renewLeases(ctx context.Context) {
 	var all rowKeys
 	for key := range d.leases.Range {
 		held, _ := key.(*rowKeys)
-		all = rowKeys{append(all.destinations, held.destinations...), append(all.keys, held.keys...), append(all.ids, held.ids...)}
+		all.addAll(held)
 	}
 	err := d.changeLeased(ctx, renewLeasesSQL, all)
 	if err != nil && ctx.Err() == nil {

@@ -16,21 +16,44 @@ import (
 const (
 	deleteSentSQL = `DELETE FROM ladder.outbox USING ` + joinRowKeysSQL
 
-	// recordUnsentSQL doubles the retry delay with each attempt, from one second to about an hour.
-	// The delay has jitter, so that messages refused by a full queue are not all retried together.
+	// recordUnsentSQL ends the leases of unsentRows. Each row is given back or has failed.
+	//
+	// A failure doubles the retry delay with each attempt, from one second to about an hour. The
+	// delay has jitter, so that messages refused by a full queue are not all retried together.
 	// After the last attempt, retry_at is set to -infinity, which means that the timer is
 	// unsendable. Relays of older releases treat that value as due, so they still send the timer
 	// after a downgrade.
-	//
-	// A message without an error is given back: it is due at once, and its backoff does not grow. The
-	// unwritten messages of a group have the same jitter, so that they stay together.
 	recordUnsentSQL = `
-UPDATE ladder.outbox AS o SET error = coalesce(nullif(failed.error, ''), o.error), attempts = o.attempts - (failed.error = '' AND o.attempts > 1)::int,
-    retry_at = CASE WHEN failed.error = '' THEN now() - failed.jitter * interval '1 s' WHEN o.attempts >= failed.last THEN '-infinity'
-    ELSE now() + power(2, least(o.attempts - 1, 12)) * (1 - failed.jitter / 2) * interval '1 s' END
-FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::int[], $6::float8[]) AS failed (d, k, id, error, last, jitter)
+UPDATE ladder.outbox AS o
+SET error = CASE WHEN unsent.given_back THEN o.error ELSE unsent.error END,
+    attempts = CASE WHEN unsent.given_back AND o.attempts > 1 THEN o.attempts - 1 ELSE o.attempts END,
+    retry_at = CASE
+        WHEN unsent.given_back THEN now() - unsent.jitter * interval '1 s'
+        WHEN o.attempts >= unsent.max_attempts THEN '-infinity'
+        ELSE now() + power(2, least(o.attempts - 1, 12)) * (1 - unsent.jitter / 2) * interval '1 s'
+    END
+FROM unnest($1::text[], $2::text[], $3::text[], $4::bool[], $5::text[], $6::int[], $7::float8[])
+    AS unsent (d, k, id, given_back, error, max_attempts, jitter)
 WHERE ` + hasRowKeySQL
 )
+
+// recordAndRenew records outcomes and renews leases until d.outcomes is closed. One goroutine does
+// both, so that a renewal cannot overwrite the retry time of a recorded row.
+func (d *dispatcher) recordAndRenew(untilRecordCutoff context.Context) {
+	renew := time.Tick(renewInterval)
+	for {
+		select {
+		case <-renew:
+			d.renewLeases(d.untilWriteCutoff) //nolint:contextcheck // renewals end before recording does
+		case first, open := <-d.outcomes:
+			if !open {
+				return
+			}
+			outcomes := d.collectOutcomes(first)
+			d.recordOutcomes(untilRecordCutoff, outcomes)
+		}
+	}
+}
 
 // collectOutcomes waits for further outcomes, so that one statement can record them all. It stops
 // waiting at batchSize outcomes, because their slots are enough for the next claim.
@@ -52,36 +75,37 @@ func (d *dispatcher) collectOutcomes(first outcome) []outcome {
 }
 
 // recordOutcomes writes a batch of outcomes to the database. It deletes confirmed messages from the
-// outbox, and schedules another attempt for the others.
+// outbox, and ends the leases of the others.
 func (d *dispatcher) recordOutcomes(ctx context.Context, outcomes []outcome) {
 	var groups []groupOutcome
 	for _, o := range outcomes {
 		groups = append(groups, o.groups...)
 	}
 	var sent rowKeys
-	var unsent unsentColumns
+	var unsent unsentRows
 	var logOnce sync.Once
 	for _, group := range groups {
+		// Rows with the same jitter get the same retry_at, by which a claim recognizes a group.
 		jitter := rand.Float64()
 		for i, c := range group.timers {
 			switch err := group.errs[i]; {
 			case err == nil:
-				sent.add(c.Destination, c.key, c.Publishing.MessageId)
+				sent.addTimer(c)
 			case group.giveBack:
-				unsent.add(c, "", math.MaxInt32, jitter)
+				unsent.giveBack(c, jitter)
 			default:
 				logOnce.Do(func() { d.logFailure(ctx, c, err) })
 				if !ladder.SafeToRetry(err) { // only unwritten messages remain a group
 					jitter = rand.Float64()
 				}
-				unsent.add(c, err.Error(), maxAttemptsFor(err), jitter)
+				unsent.fail(c, err, jitter)
 			}
 		}
 	}
 	if err := d.changeLeased(ctx, deleteSentSQL, sent); err != nil {
 		d.logger.WarnContext(ctx, "timer relay: could not delete sent messages, so they may be sent again", "messages", len(sent.ids), "error", err)
 	}
-	if err := d.changeLeased(ctx, recordUnsentSQL, unsent.rowKeys, unsent.errors, unsent.maxAttempts, unsent.jitters); err != nil {
+	if err := d.changeLeased(ctx, recordUnsentSQL, unsent.rowKeys, unsent.givenBack, unsent.errors, unsent.maxAttempts, unsent.jitters); err != nil {
 		d.logger.WarnContext(ctx, "timer relay: could not record unsent messages, so they wait for up to 30 s", "messages", len(unsent.ids), "error", err)
 	}
 	for _, o := range outcomes {
@@ -98,28 +122,71 @@ func (d *dispatcher) logFailure(ctx context.Context, c claimedTimer, err error) 
 	d.logger.WarnContext(ctx, "timer relay: publishing failed, retrying", details...)
 }
 
-// unsentColumns has the arguments of recordUnsentSQL.
-type unsentColumns struct {
+// unsentRows has the arguments of recordUnsentSQL, with one array for each field of unsentRow.
+type unsentRows struct {
 	rowKeys
+	givenBack   []bool
 	errors      []string
 	maxAttempts []int32
 	jitters     []float64
 }
 
+// An unsentRow says how to record a message that the broker has not confirmed.
+type unsentRow struct {
+	givenBack   bool
+	errorText   string  // only for a failure
+	maxAttempts int32   // only for a failure
+	jitter      float64 // from 0 to 1
+}
+
+// giveBack adds a row that any relay may claim again at once: its retry_at will be up to a second
+// in the past. The row keeps its earlier error, if it has one. The attempt that the claim has
+// counted is subtracted, so that the backoff does not grow. The first attempt stays counted,
+// because 0 attempts would make the row deletable (isDeletableSQL).
+func (u *unsentRows) giveBack(c claimedTimer, jitter float64) {
+	u.addRow(c, unsentRow{givenBack: true, jitter: jitter})
+}
+
+// fail adds a row whose attempt has failed. The row will store err and wait for its backoff, or
+// become unsendable if that was its last attempt.
+func (u *unsentRows) fail(c claimedTimer, err error, jitter float64) {
+	u.addRow(c, unsentRow{
+		errorText:   storableText(err),
+		maxAttempts: maxAttemptsFor(err),
+		jitter:      jitter,
+	})
+}
+
+func (u *unsentRows) addRow(c claimedTimer, row unsentRow) {
+	u.addTimer(c)
+	u.givenBack = append(u.givenBack, row.givenBack)
+	u.errors = append(u.errors, row.errorText)
+	u.maxAttempts = append(u.maxAttempts, row.maxAttempts)
+	u.jitters = append(u.jitters, row.jitter)
+}
+
 const maxErrorBytes = 1000
 
-func (u *unsentColumns) add(c claimedTimer, reason string, maxAttempts int32, jitter float64) {
-	u.rowKeys.add(c.Destination, c.key, c.Publishing.MessageId)
-	u.errors = append(u.errors, strings.ToValidUTF8(strings.ReplaceAll(reason[:min(len(reason), maxErrorBytes)], "\x00", ""), ""))
-	u.maxAttempts, u.jitters = append(u.maxAttempts, maxAttempts), append(u.jitters, jitter)
+// storableText shortens the text of err, and drops the bytes that PostgreSQL would refuse.
+func storableText(err error) string {
+	text := err.Error()
+	if len(text) > maxErrorBytes {
+		text = text[:maxErrorBytes]
+	}
+	text = strings.ReplaceAll(text, "\x00", "")
+	return strings.ToValidUTF8(text, "")
 }
 
 // maxAttemptsFor returns how many attempts a message gets in total if it fails with err.
 func maxAttemptsFor(err error) int32 {
+	const unlimited = math.MaxInt32
 	const attemptsInAnHour = 13 // with backoff, these attempts take 34 to 68 minutes
+	invalid := errors.Is(err, ladder.ErrMessageTooLarge) ||
+		errors.Is(err, ladder.ErrInvalidMessage) ||
+		errors.Is(err, ladder.ErrInvalidDestination)
 	switch {
-	case !errors.Is(err, ladder.ErrMessageTooLarge) && !errors.Is(err, ladder.ErrInvalidMessage) && !errors.Is(err, ladder.ErrInvalidDestination):
-		return math.MaxInt32 // outages, full queues and missing permissions are temporary
+	case !invalid:
+		return unlimited // outages, full queues and missing permissions are temporary
 	case ladder.SafeToRetry(err):
 		return 1
 	}

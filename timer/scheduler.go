@@ -113,8 +113,8 @@ func (s *scheduler) claim(ctx context.Context, d *dispatcher, gotRow func()) (ba
 	}
 	s.reportSkipped(ctx, due)
 	if len(runs.ids) > 0 {
-		d.leases.Store(&runs, nil)
-		defer d.leases.Delete(&runs)
+		stopRenewing := d.keepLeased(&runs)
+		defer stopRenewing()
 		err = s.pool.withIndexScans(ctx, func(b *pgx.Batch) {
 			b.Queue(s.timers.inSchema(claimedRunsSQL), runs.destinations, runs.keys, runs.ids).Query(func(rows pgx.Rows) (err error) {
 				batch, err = collectClaimed(rows, gotRow)
