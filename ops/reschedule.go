@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -17,62 +16,11 @@ import (
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/version"
-	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops/internal/backpressure"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/change"
 	"github.com/rabbitladder/ladder/ops/internal/reader"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
-)
-
-// Realign republishes each waiting message with the rest of its delay. Call Realign after an
-// outage. Otherwise, messages that should have changed levels during the outage are late, by up to
-// the length of the outage. Realign calls progress, if not nil, after each batch.
-//
-// Publishers and consumers can keep running. Interruptions and clocks are handled as in
-// [Operator.Move]. Messages whose header ladder-not-before is missing or impossible stay as they
-// are, and Result.Errors names them. Realign skips messages that another client is reading; see
-// Result.Shared. A message can lose its UserId; see Result.DroppedUserIDs. If another realignment,
-// a move or a scan is running, Realign waits for its end.
-//
-// Realign also repairs a blocked holding queue, by sending its ready messages through the levels.
-// If such a message is past its ladder-not-before, the publisher's clock may be behind. The message
-// then waits for its whole delay again, so that it cannot be early. The exception is a delay that
-// exceeds the time since ladder-not-before by more than [Config].Allowance. That message stays
-// until it expires, and Result.Errors names it. The due messages behind it are delivered either
-// way.
-//
-// Realign needs a ladder of this library's own format, and the management API to compare clocks.
-func (o *Operator) Realign(ctx context.Context, progress func(Result)) (Result, error) {
-	r, err := o.newPass(ctx, realigning, progress)
-	if err != nil {
-		return Result{}, err
-	}
-	_, end := o.beginAction(ctx, ActionRealign, "")
-	err = r.run(ctx, func(s *session.Session) error { return r.republishAll(ctx, s) })
-	end(r.result.Done, err)
-	return r.result, err
-}
-
-// newPass returns a rescheduler that republishes messages into their own ladder.
-func (o *Operator) newPass(ctx context.Context, mode passMode, progress func(Result)) (*rescheduler, error) {
-	switch {
-	case o.dryRun:
-		return nil, errDryRunUnsupported
-	case !o.client.Format.HasDueTimes:
-		return nil, fmt.Errorf("%w: %s: messages of other programs do not say reliably when they are due", ladder.ErrInvalidConfig, o.client.Ladder)
-	}
-	margin, err := o.measureClockMargin(ctx)
-	return &rescheduler{mode: mode, from: o, to: o, progress: progress, clockMargin: margin, pass: rand.Text()[:10]}, err
-}
-
-// A passMode is the operation that a rescheduler performs.
-type passMode int
-
-const (
-	moving     passMode = iota // to another ladder
-	realigning                 // within the ladder
-	scanning                   // like realigning, but the caller sees each message and can stop it
 )
 
 // A rescheduler republishes waiting messages, each with the rest of its delay.
@@ -89,6 +37,18 @@ type rescheduler struct {
 	holdingQueues []string       // only those that exist on the broker
 	usedLimit     *deliveryLimit // of a queue in which messages had to stay; can be nil
 	result        Result
+}
+
+// newPass returns a rescheduler that republishes messages into their own ladder.
+func (o *Operator) newPass(ctx context.Context, mode passMode, progress func(Result)) (*rescheduler, error) {
+	switch {
+	case o.dryRun:
+		return nil, errDryRunUnsupported
+	case !o.client.Format.HasDueTimes:
+		return nil, fmt.Errorf("%w: %s: messages of other programs do not say reliably when they are due", ladder.ErrInvalidConfig, o.client.Ladder)
+	}
+	margin, err := o.measureClockMargin(ctx)
+	return &rescheduler{mode: mode, from: o, to: o, progress: progress, clockMargin: margin, pass: rand.Text()[:10]}, err
 }
 
 func (r *rescheduler) run(ctx context.Context, f func(*session.Session) error) (err error) {
@@ -246,75 +206,4 @@ func (r *rescheduler) requireOnlyReader(queue *reader.Level) error {
 		return fmt.Errorf("%w: it has messages of %s", ErrOtherReader, queue.Queue)
 	}
 	return nil
-}
-
-// republishBatch republishes messages of a level, and removes those that were confirmed.
-func (r *rescheduler) republishBatch(ctx context.Context, queue *reader.Cursor, level int, batch []amqp.Delivery) (failure error) {
-	var messages []*waitingMessage
-	var outgoing []wire.Republished
-	for _, raw := range batch {
-		if !queue.Admit(&raw) {
-			continue
-		}
-		m, err := r.prepare(level, raw)
-		if err == nil && r.mode != moving {
-			err = r.addToPass(m, &raw, queue.Mark)
-		}
-		switch {
-		case errors.Is(err, errAboutToExpire):
-			r.result.Kept++
-		case err != nil:
-			r.result.addError(fmt.Errorf("%s: %w", wire.DescribeMessage(raw.MessageId), err))
-		default:
-			messages, outgoing = append(messages, m), append(outgoing, m.Republished)
-		}
-	}
-	r.limiter.Spend(len(outgoing))
-	for i, err := range broker.Internals.Republish(ctx, r.publisher, outgoing) {
-		switch m := &outgoing[i]; {
-		case err == nil:
-			queue.Remove(m.Delivery)
-			if r.mode != moving && m.SentTo == queue.Queue {
-				queue.Copies++
-			}
-			messages[i].LostUserID = m.LostUserID
-			r.count(messages[i])
-		case errors.Is(err, wire.ErrUserID):
-			failure = describeUnsent(m, err)
-		case m.Target == wire.ToStopped && (errors.Is(err, ladder.ErrNacked) || errors.Is(err, ladder.ErrUnroutable)):
-			failure = fmt.Errorf("queue %s is full, down or deleted: %w", r.to.client.Ladder.StoppedQueue(), err)
-		case isMessageError(err):
-			r.result.addError(describeUnsent(m, err))
-		default:
-			failure = err // the next batch would fail too
-		}
-	}
-	return failure
-}
-
-// addToPass prepares a message that stays in its ladder. An error says why it must be put back.
-func (r *rescheduler) addToPass(m *waitingMessage, raw *amqp.Delivery, mark string) error {
-	earlier, _ := raw.Headers[wire.HeaderPass].(string)
-	if m.isCopy = strings.HasPrefix(earlier, r.pass); r.mode == scanning && !m.isCopy {
-		r.scan.judge(m)
-	}
-	switch {
-	case m.Target == wire.ToStopped:
-	case m.hasDueTime:
-		m.Delivery.Headers[wire.HeaderPass] = mark
-	default:
-		return errInvalidNotBefore
-	}
-	return nil
-}
-
-// count adds a message to the result, once the broker has confirmed its copy.
-func (r *rescheduler) count(m *waitingMessage) {
-	switch {
-	case m.isCopy:
-	case r.mode == scanning:
-		r.scan.record(m, &r.result)
-	default:
-		r.result.addDone(&m.Republished)
-	}
 }
