@@ -19,51 +19,76 @@ import (
 // A waitingMessage is a message of a level, prepared for republishing.
 type waitingMessage struct {
 	wire.Republished
-	parsed     *ladder.Delivery
-	hasDueTime bool     // if not, NotBefore is the latest time at which the message can be due
-	isCopy     bool     // this pass has already republished the message
-	shown      *Delayed // set if the message is being stopped
+	parsed      *ladder.Delivery
+	level       int      // where the original waits; can be noLevel
+	units       uint64   // the delay in the original's routing key
+	expiration  string   // the original's TTL
+	earlierMark string   // the original's wire.HeaderPass, if any
+	hasDueTime  bool     // if not, NotBefore is the latest time at which the message can be due
+	shown       *Delayed // set if the message is being stopped
 }
 
-// prepare returns the message to republish with its due time, or an error if the message must stay.
-func (r *rescheduler) prepare(level int, raw amqp.Delivery) (*waitingMessage, error) {
+// parse returns a message whose due time is not set yet, or an error if the message must stay.
+func (r *rescheduler) parse(raw *amqp.Delivery, level int) (*waitingMessage, error) {
 	l := r.from.client.Ladder
-	units, destination, err := l.ParseKey(wire.LadderKey(&raw))
-	if hasCopiedCC(l, &raw) {
-		err = errCopiedCC
+	if hasCopiedCC(l, raw) {
+		return nil, errCopiedCC
 	}
+	units, destination, err := l.ParseKey(wire.LadderKey(raw))
 	if err != nil {
 		return nil, err
 	}
-	d := l.ParseDelivery(raw)
-	if r.mode == moving {
-		if destination, err = resolveDestination(r.targetRoutes, destination, d); err != nil {
-			return nil, err
-		}
+	d := l.ParseDelivery(*raw)
+	earlierMark, _ := raw.Headers[wire.HeaderPass].(string)
+	return &waitingMessage{
+		Republished: wire.Republished{
+			Delivery:    &d.Delivery,
+			Target:      wire.ThroughLadder,
+			Destination: destination,
+		},
+		parsed:      d,
+		level:       level,
+		units:       units,
+		expiration:  raw.Expiration,
+		earlierMark: earlierMark,
+	}, nil
+}
+
+// setDueTime sets how long a message's copy waits, or returns an error if the message must stay.
+func (r *rescheduler) setDueTime(m *waitingMessage) (err error) {
+	now := time.Now()
+	m.NotBefore = m.parsed.NotBefore
+	m.Margin = r.clockMargin
+	m.hasDueTime = true
+	if m.level == noLevel {
+		m.NotBefore, err = readyMessageDueTime(now, m.NotBefore, m.expiration, r.from.config.Allowance)
+		return err
 	}
-	now, unit := time.Now(), l.Config().Unit
-	m := &waitingMessage{parsed: d, hasDueTime: true, Republished: wire.Republished{
-		Delivery: &d.Delivery, Target: wire.ThroughLadder, Destination: destination, NotBefore: d.NotBefore, Margin: r.clockMargin,
-	}}
-	if level == noLevel {
-		m.NotBefore, err = readyMessageDueTime(now, d.NotBefore, raw.Expiration, r.from.config.Allowance)
-		return m, err
-	}
+	unit := r.from.client.Ladder.Config().Unit
 	// At worst, the message still has to wait in this level and in all lower levels of its key.
-	latest := now.Add(time.Duration(units&(1<<(level+1)-1)) * unit)
+	latest := now.Add(m.delayBelow(m.level+1, unit))
 	// The header ladder-not-before can be missing, or wrong if a program sets it itself.
-	isWrong := d.NotBefore.Before(now.AddDate(-1, 0, 0)) || d.NotBefore.After(latest.Add(time.Minute))
+	isWrong := m.NotBefore.Before(now.AddDate(-1, 0, 0)) || m.NotBefore.After(latest.Add(time.Minute))
 	switch {
 	case isWrong:
-		m.NotBefore, m.hasDueTime = latest, false
+		m.NotBefore = latest
+		m.hasDueTime = false
 	case !r.from.client.Format.HasDueTimes:
 		// Another library's header can be stale, so wait at least for the remaining lower levels.
-		if least := now.Add(time.Duration(units&(1<<level-1)) * unit); d.NotBefore.Before(least) {
+		least := now.Add(m.delayBelow(m.level, unit))
+		if m.NotBefore.Before(least) {
 			m.NotBefore = least
 		}
 	}
-	m.Margin = min(m.Margin, max(latest.Sub(m.NotBefore), 0))
-	return m, nil
+	untilLatest := max(latest.Sub(m.NotBefore), 0)
+	m.Margin = min(m.Margin, untilLatest)
+	return nil
+}
+
+// delayBelow returns how long the original's routing key makes it wait below the given level.
+func (m *waitingMessage) delayBelow(level int, unit time.Duration) time.Duration {
+	units := m.units & (1<<level - 1)
+	return time.Duration(units) * unit
 }
 
 // hasCopiedCC reports whether both the routing key and the header CC have a ladder's key. That

@@ -23,13 +23,15 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
+// This file takes a pass through the queues. reschedule_modes.go handles the messages in them.
+
 // A rescheduler republishes waiting messages, each with the rest of its delay.
 type rescheduler struct {
 	mode          passMode
 	from, to      *Operator
 	targetRoutes  *snapshot.Resolver // the target ladder's bindings; only for moving
 	pass          string             // begins the wire.HeaderPass of each copy; not for moving
-	scan          *levelScan         // only for scanning
+	scan          *levelScan         // only for scanning and stopping
 	limiter       backpressure.Limiter
 	clockMargin   time.Duration
 	progress      func(Result)
@@ -48,19 +50,31 @@ func (o *Operator) newPass(ctx context.Context, mode passMode, progress func(Res
 		return nil, fmt.Errorf("%w: %s: messages of other programs do not say reliably when they are due", ladder.ErrInvalidConfig, o.client.Ladder)
 	}
 	margin, err := o.measureClockMargin(ctx)
-	return &rescheduler{mode: mode, from: o, to: o, progress: progress, clockMargin: margin, pass: rand.Text()[:10]}, err
+	return &rescheduler{
+		mode:        mode,
+		from:        o,
+		to:          o,
+		pass:        rand.Text()[:10],
+		clockMargin: margin,
+		progress:    progress,
+	}, err
 }
 
+// run opens the publisher and a session, takes the lock, and calls f.
 func (r *rescheduler) run(ctx context.Context, f func(*session.Session) error) (err error) {
-	if r.mode != scanning { // a scan leaves holding queues alone
-		if r.holdingQueues, err = change.ExistingHolding(ctx, &r.from.client, r.from.client.Ladder.HoldingQueues()); err != nil {
+	if !r.mode.isScan() { // a scan leaves holding queues alone
+		names := r.from.client.Ladder.HoldingQueues()
+		if r.holdingQueues, err = change.ExistingHolding(ctx, &r.from.client, names); err != nil {
 			return err
 		}
 	}
 	if r.publisher, err = r.to.openPublisher(ctx); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, r.publisher.Close(context.WithoutCancel(ctx))) }() // even if the progress callback panics
+	defer func() { // even if the progress callback panics
+		closeErr := r.publisher.Close(context.WithoutCancel(ctx))
+		err = errors.Join(err, closeErr)
+	}()
 	return r.from.client.WithSession(ctx, func(s *session.Session) error {
 		// Make sure that the broker receives all acknowledgements.
 		defer session.Linger(context.WithoutCancel(ctx), s.Channel)
@@ -75,19 +89,26 @@ func (r *rescheduler) run(ctx context.Context, f func(*session.Session) error) (
 // scan, and don't count as readers between their windows. A scan fails without the lock. Realigning
 // and moving wait for it, and go on without it if they lack the permission.
 func (r *rescheduler) lock(ctx context.Context, s *session.Session) error {
+	if !r.from.client.Format.HasDueTimes {
+		return nil // a ladder of another library cannot be scanned
+	}
 	name := r.from.client.Ladder.String() + ".scan-lock"
-	for attempt := 0; r.from.client.Format.HasDueTimes; attempt++ {
+	for attempt := 0; ; attempt++ {
 		err := s.Do(ctx, func(ch *amqp.Channel) error {
 			_, err := ch.QueueDeclare(name, false, false, true, false, amqp.Table{"x-queue-type": "classic"})
 			return err
 		})
 		refusal, refused := broker.AsRefusal(err)
-		switch locked := refused && refusal.Code == amqp.ResourceLocked; {
-		case err == nil || refused && !locked && r.mode != scanning:
+		locked := refused && refusal.Code == amqp.ResourceLocked
+		forbidden := refused && !locked
+		switch {
+		case err == nil:
+			return nil
+		case forbidden && !r.mode.isScan():
 			return nil
 		case !locked:
 			return broker.WrapError(ctx, "declare queue "+name, session.Explain(err))
-		case r.mode == scanning:
+		case r.mode.isScan():
 			return fmt.Errorf("%w: try again when the other scan, stop, realignment or move has ended", ErrOtherReader)
 		case attempt == 0:
 			r.from.client.Logger.WarnContext(ctx, "ladder: waiting until another operator has read the levels", "lock", name)
@@ -96,12 +117,14 @@ func (r *rescheduler) lock(ctx context.Context, s *session.Session) error {
 			return err
 		}
 	}
-	return nil
 }
 
 // republishAll goes through the levels, and then through the holding queues.
 func (r *rescheduler) republishAll(ctx context.Context, s *session.Session) error {
-	r.result.Kept, r.result.Errors, r.result.Shared = 0, nil, false
+	// A move makes several passes, and must not count the messages that stay more than once.
+	r.result.Kept = 0
+	r.result.Errors = nil
+	r.result.Shared = false
 	if err := r.republishLevels(ctx, s); err != nil {
 		return err
 	}
@@ -121,7 +144,7 @@ func (r *rescheduler) republishLevels(ctx context.Context, s *session.Session) e
 	levels := broker.LevelsOf(r.from.client.Ladder)
 	transit := reader.Transit{Client: &r.from.client, Session: s, Levels: levels}
 	for k, name := range slices.Backward(levels) {
-		if r.mode != moving { // a move makes several passes instead
+		if r.mode.staysInLadder() { // a move makes several passes instead
 			if err := transit.Await(ctx, k); err != nil {
 				return err
 			}
@@ -130,16 +153,26 @@ func (r *rescheduler) republishLevels(ctx context.Context, s *session.Session) e
 			return err
 		}
 	}
-	if gone := transit.Initial - r.result.Done - r.result.Kept; gone > 0 && r.mode == scanning {
-		r.result.Unseen = append(r.result.Unseen, fmt.Sprintf("not seen: at least %d of the %d messages that waited at the start", gone, transit.Initial))
+	r.reportMissed(&transit)
+	return nil
+}
+
+// reportMissed says in the result which messages of the levels the pass may not have read.
+func (r *rescheduler) reportMissed(transit *reader.Transit) {
+	gone := transit.Initial - r.result.Done - r.result.Kept
+	if gone > 0 && r.mode.isScan() {
+		line := fmt.Sprintf("not seen: at least %d of the %d messages that waited at the start", gone, transit.Initial)
+		r.result.Unseen = append(r.result.Unseen, line)
+	}
+	if !transit.Unfinished {
+		return
 	}
 	const missed = "the levels kept growing, so messages that were changing levels may have been missed: try again"
-	if transit.Unfinished && r.mode == scanning {
+	if r.mode.isScan() {
 		r.result.addFirstError(errors.New(missed))
-	} else if transit.Unfinished {
+	} else {
 		r.result.Unseen = append(r.result.Unseen, missed)
 	}
-	return nil
 }
 
 // windowGracePeriod is how long an interrupted pass may take to finish its window of messages.
@@ -153,20 +186,21 @@ func (r *rescheduler) republishQueue(ctx context.Context, queue *reader.Level, l
 	}
 	finishing, cancel := withGracePeriod(ctx, windowGracePeriod)
 	defer cancel()
-	r.result.Shared = r.result.Shared || level != noLevel && queue.HasOtherReader(finishing)
+	isLevel := level != noLevel
+	if isLevel {
+		r.lookForOtherReader(finishing, queue)
+	}
 	if err := r.requireOnlyReader(queue); err != nil {
 		return err
 	}
 	var failure error // of publishing, not of reading
-	cursor := &reader.Cursor{
-		Level: queue, Mark: r.pass + "." + strconv.Itoa(level), Limit: r.from.maxMessages,
-		CanOvertake: r.from.client.Ladder.Config().QueueType == ladder.Quorum && version.AtLeast(queue.Session.Version(), 4, 3, 0),
-	}
+	cursor := r.newCursor(queue, level)
 	reading := ctx
-	if r.mode != moving && level != noLevel {
+	if isLevel && r.mode.staysInLadder() {
 		// After the level's TTL, all old messages have expired. Reading on would find only newer
 		// ones, and the copies that the cursor keeps unacknowledged would become late.
-		reading, cancel = context.WithTimeout(ctx, r.from.client.Ladder.Config().Unit<<level)
+		ttl := r.from.client.Ladder.Config().Unit << level
+		reading, cancel = context.WithTimeout(ctx, ttl)
 		defer cancel()
 	}
 	for found := true; found && err == nil; {
@@ -188,9 +222,12 @@ func (r *rescheduler) republishQueue(ctx context.Context, queue *reader.Level, l
 	}
 	requeueing, cancel := withGracePeriod(ctx, windowGracePeriod)
 	defer cancel()
-	err = cmp.Or(err, queue.Requeue(requeueing), ctx.Err())
-	// This second look also waits until the queue has applied our acknowledgements.
-	r.result.Shared = r.result.Shared || level != noLevel && queue.Length > 0 && queue.HasOtherReader(requeueing)
+	requeueErr := queue.Requeue(requeueing) // even after an error
+	err = cmp.Or(err, requeueErr, ctx.Err())
+	if isLevel && queue.Length > 0 {
+		// This second look also waits until the queue has applied our acknowledgements.
+		r.lookForOtherReader(requeueing, queue)
+	}
 	if errors.Is(failure, ladder.ErrOutcomeUnknown) {
 		failure = fmt.Errorf("%w; the messages of this batch may arrive twice", failure)
 	}
@@ -200,9 +237,26 @@ func (r *rescheduler) republishQueue(ctx context.Context, queue *reader.Level, l
 	return cmp.Or(r.from.explainReadError(ctx, queue.Queue, err), r.requireOnlyReader(queue))
 }
 
+func (r *rescheduler) newCursor(queue *reader.Level, level int) *reader.Cursor {
+	isQuorum := r.from.client.Ladder.Config().QueueType == ladder.Quorum
+	return &reader.Cursor{
+		Level:       queue,
+		Mark:        r.pass + "." + strconv.Itoa(level),
+		Limit:       r.from.maxMessages,
+		CanOvertake: isQuorum && version.AtLeast(queue.Session.Version(), 4, 3, 0),
+	}
+}
+
+// lookForOtherReader sets Result.Shared if another client has messages of the queue.
+func (r *rescheduler) lookForOtherReader(ctx context.Context, queue *reader.Level) {
+	if !r.result.Shared {
+		r.result.Shared = queue.HasOtherReader(ctx)
+	}
+}
+
 // requireOnlyReader ends a scan beside another reader. Realigning and moving go on.
 func (r *rescheduler) requireOnlyReader(queue *reader.Level) error {
-	if r.mode == scanning && r.result.Shared {
+	if r.mode.isScan() && r.result.Shared {
 		return fmt.Errorf("%w: it has messages of %s", ErrOtherReader, queue.Queue)
 	}
 	return nil

@@ -11,7 +11,6 @@ import (
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
-	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
@@ -53,7 +52,11 @@ func (o *Operator) ScanDelayed(ctx context.Context, config ScanConfig, f func(De
 	if f == nil {
 		return Result{}, fmt.Errorf("%w: the function for the messages is nil", ladder.ErrInvalidConfig)
 	}
-	return o.scanLevels(ctx, &levelScan{ScanConfig: config, action: ActionScan, choose: func(m Delayed) bool { f(m); return false }})
+	chooseNone := func(m Delayed) bool {
+		f(m)
+		return false
+	}
+	return o.scanLevels(ctx, scanning, &levelScan{ScanConfig: config, choose: chooseNone})
 }
 
 // StopDelayed is a [Operator.ScanDelayed] that moves the messages for which choose returns true to
@@ -66,38 +69,41 @@ func (o *Operator) StopDelayed(ctx context.Context, config ScanConfig, choose fu
 	if choose == nil {
 		return Result{}, fmt.Errorf("%w: choose is nil: it must select the messages to stop", ladder.ErrInvalidConfig)
 	}
-	return o.scanLevels(ctx, &levelScan{ScanConfig: config, action: ActionStop, choose: choose})
+	return o.scanLevels(ctx, stopping, &levelScan{ScanConfig: config, choose: choose})
 }
 
 // A levelScan has what a scan adds to a pass through the levels.
 type levelScan struct {
 	ScanConfig
-	action   ActionKind
-	choose   func(Delayed) (stop bool)
-	operator *Operator
-	routes   *snapshot.Resolver
+	choose func(Delayed) (stop bool)
+	routes *snapshot.Resolver
 }
 
-func (o *Operator) scanLevels(ctx context.Context, scan *levelScan) (result Result, err error) {
+func (o *Operator) scanLevels(ctx context.Context, mode passMode, scan *levelScan) (result Result, err error) {
 	if err := o.checkRate(); err != nil {
 		return result, err
 	}
 	if o.maxMessages > 0 || o.shouldStop != nil {
 		return result, fmt.Errorf("%w: First and Until: a scan of the levels reads all messages", ladder.ErrInvalidConfig)
 	}
-	o, end := o.beginAction(ctx, scan.action, "")
+	action := ActionScan
+	if mode == stopping {
+		action = ActionStop
+	}
+	o, end := o.beginAction(ctx, action, "")
 	defer func() { end(result.Done, err) }()
-	r, err := o.newPass(ctx, scanning, scan.Progress)
+	r, err := o.newPass(ctx, mode, scan.Progress)
 	if err != nil {
 		return result, err
 	}
 	if scan.routes, err = snapshot.NewResolver(ctx, &o.client); err != nil {
 		return result, err
 	}
-	r.scan, r.limiter.Rate, scan.operator = scan, o.replayRate, o
+	r.scan = scan
+	r.limiter.Rate = o.replayRate
 	err = o.untilAlarm(ctx, func(ctx context.Context) error {
 		return r.run(ctx, func(s *session.Session) error {
-			if scan.action == ActionStop {
+			if mode == stopping {
 				if err := o.declareStopped(ctx); err != nil {
 					return err
 				}
@@ -112,31 +118,12 @@ func (o *Operator) scanLevels(ctx context.Context, scan *levelScan) (result Resu
 	return r.result, err
 }
 
-// judge shows a message to the caller. If the caller stops it, judge redirects m.
-func (c *levelScan) judge(m *waitingMessage) {
-	m.KeepUserID = !c.DropUserIDs
-	shown := c.operator.newDelayed(c.routes, m.Destination, m.parsed)
-	if !m.hasDueTime {
-		shown.NotBefore = time.Time{}
-	}
-	if c.choose(shown) {
-		m.Target, m.shown = wire.ToStopped, &shown
-	}
-}
-
-// record counts a message whose copy the broker has confirmed.
-func (c *levelScan) record(m *waitingMessage, result *Result) {
-	if c.action == ActionStop && m.Target != wire.ToStopped {
-		result.Kept++
-		result.countLostUserID(&m.Republished)
-		return
-	}
-	result.addDone(&m.Republished)
-	if m.Target == wire.ToStopped {
-		note, due := c.operator.newStoppedNote(m.shown)
-		note.Again, note.Due = due != 0, due
-		c.operator.recorder.recordMessage(note)
-	}
+// recordStop notes a stopped message in the journal.
+func (o *Operator) recordStop(m *Delayed) {
+	note, due := o.newStoppedNote(m)
+	note.Again = due != 0
+	note.Due = due
+	o.recorder.recordMessage(note)
 }
 
 // untilAlarm calls f with a context that ends when the broker raises an alarm.
