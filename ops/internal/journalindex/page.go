@@ -38,6 +38,51 @@ type Source struct {
 // stores only how its own text differs from the example.
 type reasonGroup struct{ cause, example string }
 
+// A noteHeader has the numbers that begin a note in page.data, each as a varint. They are followed
+// by an index into page.keys if the note has a key, then by the ID and the middle of the reason.
+type noteHeader struct {
+	offset               int64 // relative to page.firstOffset
+	time                 int64 // relative to page.baseTime
+	due, next            int64 // relative to the note's time
+	attempt              int64
+	source               int64 // index into page.sources
+	group                int64 // index into page.groups
+	prefixLen, suffixLen int64 // the bytes that the reason shares with its group's example
+	idLen, middleLen     int64
+}
+
+// appendTo appends the encoded header to data.
+func (h *noteHeader) appendTo(data []byte) []byte {
+	for _, number := range [...]int64{
+		h.offset, h.time, h.due, h.next, h.attempt, h.source, h.group,
+		h.prefixLen, h.suffixLen, h.idLen, h.middleLen,
+	} {
+		data = binary.AppendVarint(data, number)
+	}
+	return data
+}
+
+// read decodes the header at data[at:], and returns where the header ends.
+func (h *noteHeader) read(data []byte, at int) (end int) {
+	readNumber := func() int64 {
+		number, size := binary.Varint(data[at:])
+		at += size
+		return number
+	}
+	h.offset = readNumber()
+	h.time = readNumber()
+	h.due = readNumber()
+	h.next = readNumber()
+	h.attempt = readNumber()
+	h.source = readNumber()
+	h.group = readNumber()
+	h.prefixLen = readNumber()
+	h.suffixLen = readNumber()
+	h.idLen = readNumber()
+	h.middleLen = readNumber()
+	return at
+}
+
 // An encoder appends notes to the last page. The map values are indexes into that page's slices.
 type encoder struct {
 	sources map[Source]int
@@ -48,7 +93,11 @@ type encoder struct {
 
 func (enc *encoder) write(p *page, b *journal.Batch, n *journal.Note) {
 	if p.notes == 0 {
-		p.firstOffset, p.baseTime, enc.sources, enc.groups, enc.keys = b.Offset, n.Time, map[Source]int{}, map[string]int{}, map[string]int{}
+		p.firstOffset = b.Offset
+		p.baseTime = n.Time
+		enc.sources = map[Source]int{}
+		enc.groups = map[string]int{}
+		enc.keys = map[string]int{}
 	}
 	p.lastOffset = b.Offset
 	p.notes++
@@ -56,45 +105,87 @@ func (enc *encoder) write(p *page, b *journal.Batch, n *journal.Note) {
 		p.waitEnds++
 	}
 
-	source := Source{n.Kind, n.Again, n.Key != "" || n.EmptyKey, n.Queue, n.Destination, b.Header.Program, n.By, b.Header.Slack}
-	s, known := enc.sources[source]
-	if !known {
-		source.Kind, source.Queue, source.Destination = journal.Kind(strings.Clone(string(n.Kind))), strings.Clone(n.Queue), strings.Clone(n.Destination)
-		s, p.sources = len(p.sources), append(p.sources, source)
-		enc.sources[source] = s
-	}
+	source := enc.sourceIndex(p, b, n)
 	reason := n.Reason + n.Comment // a note about a message has only one of them
-	enc.cause = cause.Append(enc.cause[:0], reason)
-	g, known := enc.groups[string(enc.cause)]
-	if !known {
-		reason = strings.Clone(reason)
-		general := reason
-		if general != string(enc.cause) {
-			general = string(enc.cause)
-		}
-		g, p.groups = len(p.groups), append(p.groups, reasonGroup{general, reason})
-		enc.groups[general] = g
+	group := enc.groupIndex(p, reason)
+	prefixLen, suffixLen := commonAffixes(reason, p.groups[group].example)
+	middle := reason[prefixLen : len(reason)-suffixLen]
+	h := noteHeader{
+		offset:    b.Offset - p.firstOffset,
+		time:      n.Time - p.baseTime,
+		due:       n.Due - n.Time,
+		next:      n.Next - n.Time,
+		attempt:   int64(n.Attempt),
+		source:    int64(source),
+		group:     int64(group),
+		prefixLen: int64(prefixLen),
+		suffixLen: int64(suffixLen),
+		idLen:     int64(len(n.ID)),
+		middleLen: int64(len(middle)),
 	}
-	head, tail := commonAffixes(reason, p.groups[g].example)
-	middle := reason[head : len(reason)-tail]
-	for _, number := range [...]int64{
-		b.Offset - p.firstOffset, n.Time - p.baseTime, n.Due - n.Time, n.Next - n.Time,
-		int64(n.Attempt), int64(s), int64(g), int64(head), int64(tail), int64(len(n.ID)), int64(len(middle)),
-	} {
-		p.data = binary.AppendVarint(p.data, number)
+	p.data = h.appendTo(p.data)
+	// The key is not part of Source, because many keys would multiply the sources.
+	if p.sources[source].HasKey {
+		key := enc.keyIndex(p, n.Key)
+		p.data = binary.AppendVarint(p.data, int64(key))
 	}
-	if source.HasKey { // the key is not part of Source, because many keys would multiply the sources
-		k, known := enc.keys[n.Key]
-		if !known {
-			k, p.keys = len(p.keys), append(p.keys, strings.Clone(n.Key))
-			enc.keys[p.keys[k]] = k
-		}
-		p.data = binary.AppendVarint(p.data, int64(k))
-	}
-	p.data = append(append(p.data, n.ID...), middle...)
+	p.data = append(p.data, n.ID...)
+	p.data = append(p.data, middle...)
 	if p.notes == notesPerPage {
 		p.data = slices.Clone(p.data) // free the unused capacity
 	}
+}
+
+// sourceIndex returns the index of a note's source in p.sources, and adds the source if it is new.
+func (enc *encoder) sourceIndex(p *page, b *journal.Batch, n *journal.Note) int {
+	source := Source{
+		Kind:        n.Kind,
+		Again:       n.Again,
+		HasKey:      n.Key != "" || n.EmptyKey,
+		Queue:       n.Queue,
+		Destination: n.Destination,
+		Program:     b.Header.Program,
+		By:          n.By,
+		Slack:       b.Header.Slack,
+	}
+	if i, known := enc.sources[source]; known {
+		return i
+	}
+	source.Kind = journal.Kind(strings.Clone(string(n.Kind)))
+	source.Queue = strings.Clone(n.Queue)
+	source.Destination = strings.Clone(n.Destination)
+	i := len(p.sources)
+	p.sources = append(p.sources, source)
+	enc.sources[source] = i
+	return i
+}
+
+// groupIndex returns the index of a reason's group in p.groups, and adds the group if it is new.
+func (enc *encoder) groupIndex(p *page, reason string) int {
+	enc.cause = cause.Append(enc.cause[:0], reason)
+	if i, known := enc.groups[string(enc.cause)]; known {
+		return i
+	}
+	example := strings.Clone(reason)
+	general := example // equal texts share their memory
+	if general != string(enc.cause) {
+		general = string(enc.cause)
+	}
+	i := len(p.groups)
+	p.groups = append(p.groups, reasonGroup{cause: general, example: example})
+	enc.groups[general] = i
+	return i
+}
+
+// keyIndex returns the index of a key in p.keys, and adds the key if it is new.
+func (enc *encoder) keyIndex(p *page, key string) int {
+	if i, known := enc.keys[key]; known {
+		return i
+	}
+	i := len(p.keys)
+	p.keys = append(p.keys, strings.Clone(key))
+	enc.keys[p.keys[i]] = i
+	return i
 }
 
 // commonAffixes returns the lengths of the common prefix and the common suffix, without overlap.
@@ -143,21 +234,26 @@ func (e *Entry) Cause() string { return e.group.cause }
 
 // read decodes the note at p.data[at:] into e, and returns where the next note starts.
 func (p *page) read(e *Entry, at int) (next int) {
-	var v [11]int64
-	for i := range v {
-		number, size := binary.Varint(p.data[at:])
-		v[i], at = number, at+size
-	}
-	e.offset, e.Time = p.firstOffset+v[0], p.baseTime+v[1]
-	e.Due, e.Next, e.Attempt = e.Time+v[2], e.Time+v[3], int(v[4])
-	e.Source, e.group, e.prefixLen, e.suffixLen = &p.sources[v[5]], &p.groups[v[6]], int(v[7]), int(v[8])
+	var h noteHeader
+	at = h.read(p.data, at)
+	e.offset = p.firstOffset + h.offset
+	e.Time = p.baseTime + h.time
+	e.Due = e.Time + h.due
+	e.Next = e.Time + h.next
+	e.Attempt = int(h.attempt)
+	e.Source = &p.sources[h.source]
+	e.group = &p.groups[h.group]
+	e.prefixLen = int(h.prefixLen)
+	e.suffixLen = int(h.suffixLen)
 	e.Key = ""
 	if e.HasKey {
-		k, size := binary.Varint(p.data[at:])
-		e.Key, at = p.keys[k], at+size
+		key, size := binary.Varint(p.data[at:])
+		e.Key = p.keys[key]
+		at += size
 	}
-	middle := at + int(v[9])
-	next = middle + int(v[10])
-	e.ID, e.middle = p.data[at:middle], p.data[middle:next]
+	idEnd := at + int(h.idLen)
+	next = idEnd + int(h.middleLen)
+	e.ID = p.data[at:idEnd]
+	e.middle = p.data[idEnd:next]
 	return next
 }
