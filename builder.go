@@ -70,6 +70,7 @@ func (p *builder) buildAt(ctx context.Context, calledAt time.Time, m Message, op
 	return out
 }
 
+// errZeroTime is the error of PublishAt for the zero time, which it calls the year 0.
 var errZeroTime = fmt.Errorf("%w: At is in the year 0", ErrInvalidMessage)
 
 // buildInvalid returns a new message whose publish fails with err, and is reported like any other.

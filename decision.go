@@ -45,7 +45,7 @@ func (w *worker) decide(lifetimes consume.Lifetimes, d *Delivery, permit gate.Pe
 		v = w.ladder.applyRetryPolicy(w.config.Retry, d.Attempt, err, interrupted)
 	case unavailable:
 		v = w.decideUnavailable(d, permit, err, downFor)
-	default:
+	default: // any other error says that the dependency is available, as a success does
 		permit.ReportAvailable()
 		v = w.ladder.applyRetryPolicy(w.config.Retry, d.Attempt, err, false)
 	}
@@ -83,8 +83,9 @@ func (w *worker) decideHeldBack(permit gate.Permit, err error) decision {
 }
 
 // decideSpared is for a message whose customer key has not been available since the message's last
-// failure. Under a policy with short delays, the attempt does not count. Any other policy is
-// followed, and attempts count, until the policy gives up. Its last delay is then repeated.
+// counted failure. Under a policy with short delays, the attempt does not count. Any other policy
+// is followed, and attempts count, until the policy gives up. From then on, no attempt counts, and
+// the message waits at least for the policy's last delay.
 //
 // The message is postponed and not deferred, so that the journal shows it. A deferred message is
 // visible only through its key's hold, and there may be none.
@@ -104,7 +105,7 @@ func (w *worker) decideSpared(d *Delivery, err error, postponement time.Duration
 }
 
 // withFailedProbe keeps a message that has failed a probe from being used for the next probe too.
-// It leaves other messages alone, and also deferred ones, for which gate.Permit.Yield does that.
+// Deferred messages use gate.Permit.Yield instead.
 func (w *worker) withFailedProbe(v decision, permit gate.Permit) decision {
 	skip, wasProbe := permit.WasProbe()
 	if !wasProbe || v.deferred {

@@ -47,7 +47,7 @@ func (out *outgoing) headerReserve() int {
 	case out.source == fromConsumer && !out.target.isQueue():
 		return out.ladder.maxDeathSize() // the message has the headers of a retry already
 	default:
-		return 0 // a failed, moved or replayed message needs no room for later retries
+		return 0 // a reserve could keep the message from being stored, moved or replayed
 	}
 }
 

@@ -161,7 +161,7 @@ func TestRetriesShareAChannelOnceTheirPermissionIsProven(t *testing.T) {
 			out := b.rebuild(t.Context(), &amqp.Delivery{UserId: c.user}, "work", time.Now().Add(time.Minute), headers)
 			write(t, out, 1)
 			require.False(t, b.permissions.recordResult(out, result, slog.New(slog.DiscardHandler)))
-			return out.OwnChannel
+			return out.Alone
 		}
 		assert.True(t, retry(ErrNacked), name)
 		assert.True(t, retry(nil), "%s: a nack proves nothing", name)

@@ -64,7 +64,7 @@ func (out *outgoing) applyPermissions(ownUser string) error {
 	testsUserID := user != nil && !user.accepted.Load()
 	testsKeys := out.needsTopicPermission() && out.ladder.format.exactBindings && !permissions.bcc.accepted.Load()
 	if testsUserID || testsKeys {
-		out.OwnChannel = true
+		out.Alone = true
 	}
 	if out.original.mustKeepUserID && out.lostUserID() {
 		return wire.ErrUserID

@@ -23,7 +23,7 @@ func TestRefusedUserIDIsDroppedUnlessItMustBeKept(t *testing.T) {
 	assert.True(t, m.LostUserID)
 	require.Len(t, sender.sent, 2)
 	assert.Equal(t, "other", sender.sent[0].Publishing.UserId)
-	assert.True(t, sender.sent[0].OwnChannel)
+	assert.True(t, sender.sent[0].Alone)
 
 	_, err = from("third", true)
 	require.ErrorIs(t, err, wire.ErrUserID, "one refusal applies to all other users")
@@ -33,7 +33,7 @@ func TestRefusedUserIDIsDroppedUnlessItMustBeKept(t *testing.T) {
 		m, err = from(user, true)
 		require.NoError(t, err)
 		assert.False(t, m.LostUserID)
-		assert.False(t, sender.last().OwnChannel)
+		assert.False(t, sender.last().Alone)
 	}
 
 	signed := &amqp.Delivery{UserId: "other", Headers: amqp.Table{}}
@@ -83,9 +83,9 @@ func TestReplaySaysNothingAboutTopicPermissions(t *testing.T) {
 	require.ErrorIs(t, err, ErrAccessRefused)
 	_, err = move(t, p, replay)
 	require.NoError(t, err)
-	assert.False(t, sender.last().OwnChannel)
+	assert.False(t, sender.last().Alone)
 
 	_, err = move(t, p, wire.Republished{Delivery: thirdAttempt(), Destination: "work"})
 	require.NoError(t, err)
-	assert.True(t, sender.last().OwnChannel, "the permission is still untested")
+	assert.True(t, sender.last().Alone, "the permission is still untested")
 }

@@ -87,7 +87,8 @@ func (r *rescheduler) run(ctx context.Context, f func(*session.Session) error) (
 
 // lock keeps other passes out until s is closed. They would move messages behind the back of a
 // scan, and don't count as readers between their windows. A scan fails without the lock. Realigning
-// and moving wait for it, and go on without it if they lack the permission.
+// and moving wait for it, and go on without it if the broker refuses it for another reason, such as
+// a missing permission.
 func (r *rescheduler) lock(ctx context.Context, s *session.Session) error {
 	if !r.from.client.Format.HasDueTimes {
 		return nil // a ladder of another library cannot be scanned

@@ -49,8 +49,8 @@ const (
 
 	// hasRowKeySQL is true for the outbox row with the primary key (d, k, id). It needs
 	// forceIndexScanSQL. With a plain join, PostgreSQL could still read a whole index, including
-	// the dead rows. A ctid misses a row that is updated meanwhile, so the relay must hold the
-	// lease.
+	// the dead rows. A ctid misses a row that is updated meanwhile, so use it only for leased rows.
+	// No statement checks which relay has the lease.
 	hasRowKeySQL = `ctid = (SELECT ctid FROM ladder.outbox WHERE destination = d AND key = k AND message_id = id::uuid)`
 )
 

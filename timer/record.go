@@ -95,7 +95,9 @@ func (d *dispatcher) recordOutcomes(ctx context.Context, outcomes []outcome) {
 				unsent.giveBack(c, jitter)
 			default:
 				logOnce.Do(func() { d.logFailure(ctx, c, err) })
-				if !ladder.SafeToRetry(err) { // only unwritten messages remain a group
+				// A message that may have been sent begins a new group, which the unwritten
+				// messages right behind it join.
+				if !ladder.SafeToRetry(err) {
 					jitter = rand.Float64()
 				}
 				unsent.fail(c, err, jitter)
@@ -122,7 +124,7 @@ func (d *dispatcher) logFailure(ctx context.Context, c claimedTimer, err error) 
 	d.logger.WarnContext(ctx, "timer relay: publishing failed, retrying", details...)
 }
 
-// unsentRows has the arguments of recordUnsentSQL, with one array for each field of unsentRow.
+// unsentRows has the arguments of recordUnsentSQL, with one array for each field of rowChange.
 type unsentRows struct {
 	rowKeys
 	givenBack   []bool
@@ -131,8 +133,8 @@ type unsentRows struct {
 	jitters     []float64
 }
 
-// An unsentRow says how to record a message that the broker has not confirmed.
-type unsentRow struct {
+// A rowChange says how to record a message that the broker has not confirmed.
+type rowChange struct {
 	givenBack   bool
 	errorText   string  // only for a failure
 	maxAttempts int32   // only for a failure
@@ -141,23 +143,23 @@ type unsentRow struct {
 
 // giveBack adds a row that any relay may claim again at once: its retry_at will be up to a second
 // in the past. The row keeps its earlier error, if it has one. The attempt that the claim has
-// counted is subtracted, so that the backoff does not grow. The first attempt stays counted,
-// because 0 attempts would make the row deletable (isDeletableSQL).
+// counted is subtracted, so that a long backlog does not lengthen the backoff. Only the first
+// attempt stays counted, because 0 attempts would make the row deletable (isDeletableSQL).
 func (u *unsentRows) giveBack(c claimedTimer, jitter float64) {
-	u.addRow(c, unsentRow{givenBack: true, jitter: jitter})
+	u.addRow(c, rowChange{givenBack: true, jitter: jitter})
 }
 
 // fail adds a row whose attempt has failed. The row will store err and wait for its backoff, or
 // become unsendable if that was its last attempt.
 func (u *unsentRows) fail(c claimedTimer, err error, jitter float64) {
-	u.addRow(c, unsentRow{
+	u.addRow(c, rowChange{
 		errorText:   storableText(err),
 		maxAttempts: maxAttemptsFor(err),
 		jitter:      jitter,
 	})
 }
 
-func (u *unsentRows) addRow(c claimedTimer, row unsentRow) {
+func (u *unsentRows) addRow(c claimedTimer, row rowChange) {
 	u.addTimer(c)
 	u.givenBack = append(u.givenBack, row.givenBack)
 	u.errors = append(u.errors, row.errorText)

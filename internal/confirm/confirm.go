@@ -35,7 +35,7 @@ var ErrBacklog = fmt.Errorf("ladder: not sent because of a backlog: messages are
 type Message struct {
 	Publishing amqp.Publishing
 	// Destination names the message's final recipient. If the broker refuses a message for lack of
-	// permission, other messages with the same Destination use a separate channel for ten seconds.
+	// permission, other messages with the same Destination are sent alone for ten seconds.
 	Destination string
 	Path        Path
 	// Setup declares what the message needs on the broker.
@@ -44,9 +44,9 @@ type Message struct {
 	NackIsFinal bool
 	// Relay is the relay of package timer that sends the message, or nil for any other caller.
 	Relay *Relay
-	// OwnChannel sends the message on a channel that has one message in flight at a time, so that a
-	// refusal affects no other message. connection.mustGoAlone has the other reasons for that.
-	OwnChannel bool
+	// Alone sends the message on an isolated channel while no other is in flight there, so that a
+	// refusal affects no other message. See connection.mustGoAlone for the other cases.
+	Alone bool
 	// Enqueued, if not nil, receives one value when the message is queued for writing. To keep
 	// messages in order, wait for that value before sending the next message. Enqueued must have
 	// room for the value.

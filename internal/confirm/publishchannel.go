@@ -50,6 +50,7 @@ type channelKey struct {
 func (k channelKey) isShared() bool { return k.group > 0 || k.overflow > 0 }
 
 // quarantineKey selects the channel for messages that may have made the broker close a connection.
+// It also takes the other isolated messages if the broker allows too few channels.
 var quarantineKey = channelKey{isolated: true}
 
 func newPublishChannel(c *connection, key channelKey) *publishChannel {

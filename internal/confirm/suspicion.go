@@ -10,10 +10,10 @@ import (
 )
 
 // RabbitMQ refuses a message by closing its channel, or the whole connection, and seldom says which
-// message it means. This file finds the cause: it sends the unconfirmed messages again, first in
-// small groups and then alone. Sending each alone at once would take a round trip for each.
+// message it means. This file finds the cause: it sends the unconfirmed messages again, each alone.
+// That takes a round trip for each, so many suspects are first tried in small groups.
 
-// A suspicion says how far a message is suspected of such refusals. It lasts for one publish.
+// A suspicion records which refusals a message may have caused. It lasts for one publish.
 type suspicion struct {
 	isolation  isolation
 	quarantine quarantine
@@ -23,7 +23,8 @@ type suspicion struct {
 }
 
 // An isolation is the result of refusals that have closed a message's channel. An isolated message
-// uses a separate channel of its exchange.
+// uses a separate channel of its exchange, or the quarantine channel if the broker allows no more
+// channels.
 type isolation int
 
 const (
@@ -49,7 +50,7 @@ const (
 
 // mustGoAlone reports whether a message needs an isolated channel with no other message in flight.
 func (c *connection) mustGoAlone(m *Message) bool {
-	return m.OwnChannel ||
+	return m.Alone ||
 		m.suspicion.isolation == isolatedAlone ||
 		m.suspicion.quarantine >= quarantinedAlone ||
 		c.limits.wasRefused(m.Destination)
@@ -86,7 +87,8 @@ func (c *connection) handleChannelClose(ctx context.Context, m *Message, pc *pub
 }
 
 // wasClosedBecauseOf reports whether m certainly caused the broker to close the channel: m was the
-// only unconfirmed message, or the broker's error names its routing key.
+// only unconfirmed message, or the broker's error names its routing key. If the whole connection
+// was closed, the result only clears the other messages of this channel.
 func (pc *publishChannel) wasClosedBecauseOf(m *Message, refused *amqp.Error) bool {
 	return pc.unconfirmed.Load() == 1 || mentionsKey(refused, m.Key)
 }

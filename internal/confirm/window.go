@@ -14,17 +14,17 @@ const (
 	// once RabbitMQ has read that many for a queue that does not answer, it stops reading from the
 	// whole connection.
 	maxInFlight = 200
-	// A shared channel, which serves several queues, always has baseWindow slots. Once that many
+	// A shared channel, which serves several queues, has at least baseWindow slots. Once that many
 	// messages wait for one queue, RabbitMQ counts those for its other queues towards the 400 too.
 	// It keeps counting until the channel has caught up, that is, is below baseWindow again.
 	baseWindow = 32
-	// A shared channel therefore waits to catch up after catchUpAfter messages. That is half of the
-	// 400, because RabbitMQ lowers its count only in steps of 200.
+	// A shared channel therefore waits to catch up if it has not done so for catchUpAfter messages.
+	// That is half of the 400, because RabbitMQ lowers its count only in steps of 200.
 	catchUpAfter = 200
 	// A shared channel has one extra slot for each confirm within about the last recentPeriod. On a
 	// narrow line or at a slow queue, the extra messages then delay others by only about that time.
 	recentPeriod = time.Second / 4
-	// Extra slots are granted only while the connection's unconfirmed bodies fit into
+	// Extra slots are granted only while the bodies in all windows of the connection fit into
 	// wideWindowBytes, because large messages can follow the confirms of small ones.
 	wideWindowBytes = 512 << 10
 	// suspectWindow is how many suspects are tried together; see suspicion.go.
@@ -132,7 +132,7 @@ func (w *window) admits(a *attempt, now time.Time) bool {
 		return true
 	case taken >= maxInFlight:
 		return false
-	case w.key.isolated:
+	case w.key.isolated: // even if the channel is also shared
 		return taken < suspectWindow && !a.alone && !w.inFlight[0].alone
 	case w.key.isShared():
 		return taken < baseWindow || w.hasExtraSlot(a, now)

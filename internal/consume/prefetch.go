@@ -42,7 +42,7 @@ var errResubscribe = errors.New("the subscription does not suit the gate")
 func (c *Subscriber) SetMaxPermitWait(d time.Duration) { c.maxPermitWait = d }
 
 // A prefetchPlan says how many messages a subscription takes, and how long they may wait for their
-// permits. Another plan needs another subscription.
+// permits. Changing the plan requires a new subscription.
 type prefetchPlan struct {
 	prefetch          int
 	oneShot           bool          // the subscription takes one message, and delays its ack until after the cancel

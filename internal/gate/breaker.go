@@ -55,14 +55,15 @@ func (b *breaker) waitTime(now time.Time) time.Duration {
 
 // recordFailure records that the message with this id has failed, and reports whether the failure
 // counts towards the message's attempt limit. The wait argument is the dependency's Retry-After. A
-// positive wait trips the breaker at once.
+// positive wait trips the breaker at once. Failures count up to and including the one that trips
+// the breaker. Afterwards, only a probe can count; see freeAttemptsPeriod.
 func (b *breaker) recordFailure(now time.Time, probe bool, id string, wait, freePeriod time.Duration, cause error) (counts bool) {
 	b.failures = min(b.failures+1, tripThreshold)
 	known := slices.Contains(b.failedIDs, id)
 	if len(b.failedIDs) < tripThreshold && !known {
 		b.failedIDs = append(b.failedIDs, id)
 	}
-	expected := now.Before(b.downUntil)
+	expected := now.Before(b.downUntil) // the dependency has announced that it is still down
 	if until := now.Add(wait); !expected || !known && until.After(b.downUntil) {
 		b.downUntil = until
 	}
@@ -71,12 +72,17 @@ func (b *breaker) recordFailure(now time.Time, probe bool, id string, wait, free
 		b.runningProbeID, b.probeInterval = 0, min(2*b.probeInterval, maxProbeInterval)
 		b.lastProbed = [2]string{b.lastProbed[1], id}
 		wait = max(wait, b.probeInterval)
-		counts = known && !expected && len(b.failedIDs) < tripThreshold && now.Sub(b.trippedAt) >= freePeriod
-	case b.tripped(): // the handler started before the breaker tripped
+		sameFewFail := known && len(b.failedIDs) < tripThreshold
+		counts = sameFewFail && !expected && now.Sub(b.trippedAt) >= freePeriod
+	case b.tripped():
+		counts = false // the handler started before the breaker tripped
 	case wait <= 0 && b.failures < tripThreshold:
 		return true
 	default:
-		b.trippedAt, b.cause, b.probeInterval, counts = now, cause, minProbeInterval, true
+		b.trippedAt = now
+		b.cause = cause
+		b.probeInterval = minProbeInterval
+		counts = true
 		if wait <= 0 {
 			wait = minProbeInterval
 		}

@@ -85,7 +85,8 @@ func (p Permit) ReportAvailable() {
 }
 
 // ReportUnavailable records that the dependency is down. A positive wait says for how long. The
-// result is true if the failure counts towards the attempt limit of the message with this id.
+// result is true if the failure counts towards the attempt limit of the message with this id,
+// unless Spare makes it free.
 func (p Permit) ReportUnavailable(id string, wait time.Duration, cause error) (counts bool) {
 	g, freePeriod := p.gate, freeAttemptsPeriod
 	if p.hasKey() {

@@ -15,6 +15,10 @@ const (
 	// failoverTimeout is how long an idle session waits for an answer if it could try another node.
 	// During an election, writes on healthy nodes took up to 11 seconds, and some got no answer.
 	failoverTimeout = 12 * time.Second
+	// pausePollTimeout is how long an idle session waits for the answer to a PausePoll.
+	pausePollTimeout = 20 * time.Second
+	// maxWriteHang is how long an idle session waits for hanging writes to resume.
+	maxWriteHang = 2 * time.Minute
 	// A session is not idle if it has received a part of a message within idleTime.
 	idleTime = 10 * time.Second
 	// unresponsiveTTL is how long a URL stays in Config.Unresponsive.
@@ -69,7 +73,7 @@ func (s *Session) idleTimeouts(kind CallKind) idleTimeouts {
 	setup := s.config.SetupTimeout
 	// These two grow in proportion if SetupTimeout is above its default of 30 seconds.
 	failover := max(failoverTimeout, setup/5*2)
-	poll := max(20*time.Second, setup/3*2)
+	poll := max(pausePollTimeout, setup/3*2)
 	switch kind {
 	case boundedCall:
 		return idleTimeouts{withOtherNode: failover}
@@ -78,13 +82,14 @@ func (s *Session) idleTimeouts(kind CallKind) idleTimeouts {
 	case PausePoll:
 		return idleTimeouts{always: poll}
 	case writeProbe:
-		return idleTimeouts{always: 2 * time.Minute}
+		return idleTimeouts{always: maxWriteHang}
 	default:
 		return idleTimeouts{}
 	}
 }
 
-// WatchCall applies the idleTimeouts to a call to the broker, until answered is called.
+// WatchCall applies the idleTimeouts to a call to the broker, until answered is called. It can also
+// end the session at once; see dropIfUnresponsive.
 func (s *Session) WatchCall(kind CallKind) (answered func()) {
 	timeouts := s.idleTimeouts(kind)
 	done := make(chan struct{})
@@ -92,15 +97,15 @@ func (s *Session) WatchCall(kind CallKind) (answered func()) {
 		go s.leaveIfIdleAfter(timeouts.always, done)
 	}
 	if timeouts.withOtherNode > 0 && s.mayFailOver {
-		s.dropIfOthersHaveLeft()
+		s.dropIfUnresponsive()
 		go s.leaveIfIdleAfter(timeouts.withOtherNode, done)
 	}
 	return func() { close(done) }
 }
 
-// dropIfOthersHaveLeft ends a session before its first call, if its node is known not to answer. A
+// dropIfUnresponsive ends a session before its first call, if its node is known not to answer. A
 // starting consumer has waited for its publishing connection, which may have left this node.
-func (s *Session) dropIfOthersHaveLeft() {
+func (s *Session) dropIfUnresponsive() {
 	isFirstCall := !s.hasCalled.Swap(true)
 	if isFirstCall && s.config.Unresponsive.Has(s.url) && s.Idle() {
 		s.Drop(errors.New("the node has not answered another connection"))

@@ -30,7 +30,7 @@ type LazySetup interface {
 type Bindings struct {
 	Requests []Request              // one for each binding, beginning with those that most messages need
 	Route    func(key string) []int // the indexes of the requests that a routing key needs
-	Known    *KnownBindings         // which uses the same indexes
+	Known    *KnownBindings         // indexed like Requests
 
 	mu            sync.Mutex
 	bound, wanted []bool                     // by index; a binding is wanted once a message has needed it

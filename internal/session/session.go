@@ -41,7 +41,7 @@ type Session struct {
 
 	lazySetups  atomic.Int32 // the setups whose left-out bindings are not all renewed yet
 	mayFailOver bool         // see idleTimeouts.withOtherNode
-	hasCalled   atomic.Bool  // see dropIfOthersHaveLeft
+	hasCalled   atomic.Bool  // see dropIfUnresponsive
 	overdue     atomic.Value // see causedFailover
 	needs       sync.Map     // the keys point to the functions given to KeepWhile
 

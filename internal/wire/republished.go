@@ -59,7 +59,8 @@ const (
 	// The message keeps the ladder's headers. ToParking does not work with a ladder that uses the
 	// format of another library, such as NServiceBus.
 	ToParking
-	// ToQueue sends the message straight to Queue, and resets its count of attempts.
+	// ToQueue sends the message straight to Queue. An operator's message loses its count of
+	// attempts.
 	ToQueue
 	// ToStopped sends the message straight to the ladder's queue of stopped messages. The message
 	// keeps the ladder's headers.
