@@ -2,6 +2,7 @@ package ladder
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"strings"
 	"testing"
@@ -145,6 +146,7 @@ func TestWhereAnOperatorsMessageGoes(t *testing.T) {
 			assert.Equal(t, m.Target == wire.ToStopped, sent.NackIsFinal, name)
 			assert.Equal(t, p.builder.setup, sent.Setup, "%s: a user's exchange need not exist", name)
 			assert.Zero(t, sent.Publishing.Timestamp, name)
+			assert.Empty(t, wire.PublishedID(&amqp.Delivery{MessageId: sent.Publishing.MessageId}), "%s: the ID is a placeholder", name)
 		})
 	}
 }
@@ -191,12 +193,16 @@ func TestInvalidMessageIsNamedAndNotSent(t *testing.T) {
 	assert.Empty(t, sender.sent)
 }
 
-func TestWholeDelayIgnoresTheTimeSpentSending(t *testing.T) {
+func TestOptionsChangeTheRemainingDelay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p, _ := recordedPublisher(t, Config{})
-		for key, opts := range map[string][]PublishOption{"0.1.1.1.work": nil, "1.0.0.0.work": {internals{}.WholeDelay()}} {
-			out := p.builder.build(t.Context(), Message{Destination: "work", Delay: 8 * time.Second}, opts)
+		for key, opts := range map[string][]PublishOption{
+			"0.1.1.0.work": nil,
+			"0.1.1.1.work": {internals{}.WholeDelay()},
+			"1.0.0.0.work": {WithSlack(2 * time.Second)},
+		} {
+			out := p.builder.build(t.Context(), Message{Destination: "work", Delay: 7 * time.Second}, opts)
 			time.Sleep(time.Second)
 			write(t, out, 1)
 			assert.Equal(t, key, out.Key)
@@ -228,10 +234,53 @@ func TestPriorityNeverMakesAMessageLate(t *testing.T) {
 		p, sender := recordedPublisher(t, Config{QueueType: c.queueType})
 		sender.peer.Version = c.version
 		err := p.Publish(t.Context(), "work", amqp.Publishing{Priority: 5})
-		assert.Equal(t, c.allowed, err == nil, "%v: a new message is refused", c)
+		assert.Equal(t, !c.allowed, errors.Is(err, ErrInvalidMessage), "%v: a new message is refused", c)
 
 		_, err = move(t, p, wire.Republished{Delivery: &amqp.Delivery{Priority: 5}, Destination: "work"})
 		require.NoError(t, err)
 		assert.Equal(t, c.allowed, sender.last().Publishing.Priority == 5, "%v: a received message is repaired", c)
 	}
+}
+
+// Without the check, such a message would get the route of a shorter delay, and be early.
+func TestDelayIsCheckedAgainAfterTheClockWasSetBack(t *testing.T) {
+	t.Parallel()
+	p, _ := recordedPublisher(t, Config{})
+	p.builder.exchange = "shop"
+	for key, c := range map[string]struct {
+		setBack time.Duration
+		err     error
+	}{"order": {time.Hour, ErrDelayTooLong}, "order.1": {10 * time.Second, ErrInvalidDestination}} {
+		synctest.Test(t, func(t *testing.T) {
+			out := p.builder.build(t.Context(), Message{Destination: key, At: time.Now()}, nil)
+			write(t, out, 1)
+			out.notBefore = out.notBefore.Add(c.setBack)
+			_, _, err := out.Route()
+			assert.ErrorIs(t, err, c.err, key)
+		})
+	}
+}
+
+type tracingObserver struct{ NopObserver }
+
+func (tracingObserver) Publishing(ctx context.Context, m OutgoingMessage) context.Context {
+	m.Headers["trace"] = m.Destination
+	return ctx
+}
+
+func TestWhoAddsHeadersToWhichMessage(t *testing.T) {
+	t.Parallel()
+	l, err := New(Config{Format: FormatNServiceBusV2})
+	require.NoError(t, err)
+	b := &builder{ladder: l, maxBytes: defaultMaxMessageBytes, observer: tracingObserver{}}
+	fresh := write(t, b.build(t.Context(), Message{Destination: "work"}, nil), 1)
+	assert.Equal(t, "work", fresh.Headers["trace"])
+	assert.Contains(t, fresh.Headers, nsbDelay)
+
+	retry := write(t, b.rebuild(t.Context(), new(amqp.Delivery), "work", time.Now(), amqp.Table{}), 1)
+	assert.NotContains(t, retry.Headers, "trace")
+	assert.Contains(t, retry.Headers, nsbDelay)
+
+	failed := write(t, b.rebuildForQueue(t.Context(), new(amqp.Delivery), "work.failed", nil), 1)
+	assert.Empty(t, failed.Headers)
 }

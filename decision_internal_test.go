@@ -64,7 +64,7 @@ func (a *decidedAttempt) prepare(t *testing.T, circumstance string) {
 	case "first":
 		a.delivery.Attempt = 1
 	case "disconnected":
-		a.lifetimes.Channel = ended
+		a.lifetimes.Channel = ended //nolint:fatcontext // it replaces the context, and does not wrap it
 	case "interrupted":
 		a.lifetimes.Handling = ended
 	case "uncalled":

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
@@ -42,6 +43,17 @@ func TestEachLaterStepAllowsLargerHeaders(t *testing.T) {
 	moved := limit(moveTo(wire.ThroughLadder))
 	assert.IsIncreasing(t, []int{publish + maxReasonBytes, retry, moved, limit(moveTo(wire.ToStopped)), sender.peer.FrameSize})
 	assert.Greater(t, failure, moved)
+
+	withKeys := limit(func(d *amqp.Delivery) *outgoing {
+		(&wire.Origin{Routed: true, RoutingKey: strings.Repeat("k", 250)}).AddTo(d.Headers)
+		return moveTo(wire.ThroughLadder)(d)
+	})
+	assert.Less(t, withKeys, moved-2*250, "the key is in the origin and in BCC")
+	forExchange := limit(func(d *amqp.Delivery) *outgoing {
+		d.RoutingKey = strings.Repeat("k", 250)
+		return p.builder.rebuildForOperator(ctx, wire.Republished{Delivery: d, Destination: entry.ExchangeAddress("shop")})
+	})
+	assert.Less(t, forExchange, moved-250, "the key will be in x-death")
 }
 
 func TestSmallFramesTakeMessagesAndShortenReasons(t *testing.T) {
@@ -52,6 +64,9 @@ func TestSmallFramesTakeMessagesAndShortenReasons(t *testing.T) {
 
 	d := &amqp.Delivery{Headers: amqp.Table{"large": strings.Repeat("x", 3500)}}
 	failure := amqp.Table{HeaderFailureReason: strings.Repeat("x", maxReasonBytes)}
-	require.NoError(t, p.send(t.Context(), p.builder.rebuildForQueue(t.Context(), d, "work.failed", failure)))
-	assert.Len(t, sender.last().Publishing.Headers[HeaderFailureReason], 256)
+	for frameSize, reasonSize := range map[int]int{4096: 256, 0: maxReasonBytes} {
+		sender.peer.FrameSize = frameSize
+		require.NoError(t, p.send(t.Context(), p.builder.rebuildForQueue(t.Context(), d, "work.failed", failure)))
+		assert.Len(t, sender.last().Publishing.Headers[HeaderFailureReason], reasonSize)
+	}
 }

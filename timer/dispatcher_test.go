@@ -21,10 +21,13 @@ func withDispatcher(t *testing.T, claim claimFunc, test func(context.Context, *t
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
 		relay := &Relay{publisher: b.Publisher(), observer: NopObserver{}}
+		ran := false
 		relay.runDispatcher(ctx, claim, newByteBudget(time.Hour), func(ctx context.Context, d *dispatcher) (time.Duration, error) {
 			test(ctx, t, d)
+			ran = true
 			return time.Hour, nil
 		})
+		require.True(t, ran)
 	})
 }
 
@@ -111,7 +114,7 @@ func TestANackKeepsADestinationCongested(t *testing.T) {
 }
 
 // A renewal after the outcome would overwrite the row's retry time.
-func TestALeaseIsRenewedUntilItsOutcomeIsRecorded(t *testing.T) {
+func TestALeaseStaysListedUntilItsOutcomeIsRecorded(t *testing.T) {
 	t.Parallel()
 	d := &dispatcher{
 		Relay:    &Relay{observer: NopObserver{}},

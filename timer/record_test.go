@@ -87,7 +87,7 @@ func TestTheFirstErrorDecidesWhetherAGroupIsGivenBack(t *testing.T) {
 	require.Equal(t, "{4,5}", s.ask(s.pool, keys+`error IS NOT NULL`))
 }
 
-func TestOnlyUnwrittenMessagesShareARetryTime(t *testing.T) {
+func TestAWrittenMessageBeginsANewGroup(t *testing.T) {
 	t.Parallel()
 	s := newClockSite(t, "2021-06-01T07:00Z")
 	refused := unwritten(ladder.ErrAccessRefused)

@@ -16,7 +16,8 @@ import (
 
 // newRecordedSubscription returns a subscription without a channel, and the acks that it sends.
 func newRecordedSubscription(contexts Lifetimes) (*subscription, *[]ackFrame) {
-	s, frames := newSubscription(newQueueTraits(declare.QueueInfo{}, "4.3.6", new(Config)), prefetchPlan{}), new([]ackFrame)
+	s := newSubscription(newQueueTraits(declare.QueueInfo{}, "4.3.6", new(Config)), prefetchPlan{})
+	frames := new([]ackFrame)
 	s.contexts, s.acks.size = contexts, 10
 	s.acks.sendAck = func(tag uint64, multiple bool) error {
 		*frames = append(*frames, ackFrame{tag, multiple})

@@ -79,3 +79,14 @@ func TestPrefetchSuitsTheQueueAndTheRate(t *testing.T) {
 		assert.Equal(t, c.window, got.maxPrefetchWindow, name)
 	}
 }
+
+func TestOrderIsPreservedIfAQueueMayNeedIt(t *testing.T) {
+	t.Parallel()
+	preserves := func(arguments amqp.Table, concurrency int) bool {
+		return newQueueTraits(declare.QueueInfo{Arguments: arguments}, "4.3.6", &Config{Concurrency: concurrency}).preserveOrder
+	}
+	assert.True(t, preserves(amqp.Table{declare.SingleActive: true}, 10))
+	assert.True(t, preserves(nil, 1), "unknown arguments")
+	assert.False(t, preserves(nil, 10), "unknown arguments")
+	assert.False(t, preserves(amqp.Table{}, 1))
+}
