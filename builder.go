@@ -139,7 +139,8 @@ func (p *builder) rebuildMoved(ctx context.Context, m wire.Republished) *outgoin
 	margin := min(m.Margin, out.maxExtension(out.requestedDelay()))
 	out.notBefore = out.notBefore.Add(margin)
 	out.slack = 0 // the operator's Config.Slack need not be that of the message's publisher
-	// A retry does not need its UserId if it has a signed copy, from which the consumer restores it.
+	// A retry does not need its UserId if it has a signed copy, from which the consumer restores
+	// it.
 	out.original.needsUserID = m.Delivery.UserId != "" && storedOrigin(headers).Proof == ""
 	out.original.mustKeepUserID = m.KeepUserID
 	if m.Target == wire.ToStopped {

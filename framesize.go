@@ -10,8 +10,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// All properties and headers of a message must fit into one AMQP frame. The broker and consumers add
-// headers on the way, so this file estimates how large they will be.
+// All properties and headers of a message must fit into one AMQP frame. The broker and consumers
+// add headers on the way, so this file estimates how large they will be.
 
 // fitFrame checks that a message fits into the frames of a connection, with room for its retries.
 func (out *outgoing) fitFrame(frameSize int) error {

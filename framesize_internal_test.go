@@ -13,7 +13,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// A message that was accepted must also fit at each later step, or it could not be retried or moved.
+// A message that was accepted must also fit at each later step, or it could not be retried or
+// moved.
 func TestEachLaterStepAllowsLargerHeaders(t *testing.T) {
 	t.Parallel()
 	p, sender := recordedPublisher(t, Config{})

@@ -32,8 +32,8 @@ func newQueueTraits(info declare.QueueInfo, brokerVersion string, config *Config
 	argumentsUnknown := info.Arguments == nil
 	singleActive := info.Arguments[declare.SingleActive] == true
 	mayNeedOrder := argumentsUnknown && config.Concurrency == 1
-	// A passive consumer declares nothing, and so does not know whether its queue is auto-delete. It
-	// assumes that every classic queue is. Other queue types cannot be auto-delete.
+	// A passive consumer declares nothing, and so does not know whether its queue is auto-delete.
+	// It assumes that every classic queue is. Other queue types cannot be auto-delete.
 	assumeAutoDelete := config.Passive && info.Classic
 	timeoutMillis, _ := table.Integer(info.Arguments["x-consumer-timeout"])
 	return queueTraits{
