@@ -68,16 +68,18 @@ func TestFaultSilentAPIIsNotBlamedOnADistantBroker(t *testing.T) {
 			t.Cleanup(func() { _ = proxy.Close() })
 			proxy.Slow(brokertest.Upstream, bytesPerSecond)
 			address.Host = proxy.Addr()
-			operator, err := ops.New(ops.Config{
+			config := ops.Config{
 				Ladder: l, Connection: &ladder.Connection{URLs: []string{address.String()}},
 				ManagementURL: proxied(t, brokertest.For(t).Broker.ManagementURL(), true),
-			})
-			require.NoError(t, err)
-			t.Cleanup(operator.Close)
-			s.serve(operator, nil)
+			}
 			blame := regexp.MustCompile(`not answered in time|not answer\b|stopped answering|no leader|is down`)
 			var page string
 			require.True(t, testwait.Poll(stepLimit, func() bool { // on a busy machine, the broker can really be too slow
+				// An operator that has just found the API silent skips it, and then has enough time.
+				operator, err := ops.New(config)
+				require.NoError(t, err)
+				t.Cleanup(operator.Close)
+				s.serve(operator, nil)
 				_, page = s.ask(http.MethodGet, "", nil)
 				return !blame.MatchString(page)
 			}), "the page blames the broker")
