@@ -110,6 +110,7 @@ type publish struct {
 	channel   *channel
 	number    uint64
 	mandatory bool
+	accepted  time.Time
 }
 
 // A queued is a message in a queue.
@@ -158,10 +159,13 @@ func (b *broker) accept(p publish) {
 	b.history.addf("%s is published to %q with key %s by %v", p.body, p.exchange, p.key, p.channel)
 	p.channel.credit.used++
 	p.channel.credit.renew()
+	p.accepted = time.Now()
 	b.unstored = append(b.unstored, p)
 	b.after(b.diskBusy.add(b.storeTime)+b.confirmDelay, func() {
 		oldest := b.unstored[0] // timers of the same instant fire in any order
 		b.unstored = b.unstored[1:]
+		silence := min(time.Since(oldest.accepted), time.Since(oldest.channel.connection.answered))
+		b.checker.storing(oldest, silence)
 		b.history.addf("%s is %s", oldest.body, b.store(oldest))
 	})
 }
@@ -208,6 +212,7 @@ func (b *broker) store(p publish) (outcome string) {
 
 func (p publish) answer(m method) {
 	if p.channel.confirming && !p.channel.closed {
+		p.channel.connection.answered = time.Now()
 		p.channel.send(m, p.number, noFlags)
 	}
 }

@@ -18,6 +18,10 @@ const (
 	holdThreshold   = 5           // Unavailable results after which a consumer holds back
 	// A consumer notices a pause within 20 seconds, and then finishes the messages that it has.
 	pauseLimit = 50 * time.Second
+	// A connection that has waited this long without any confirm is replaced.
+	silenceLimit = 10 * time.Second
+	// A consumer that stops waits this long for the confirms of its retries.
+	republishLimit = 18 * time.Second
 )
 
 // headerFailed marks a message that waits in the ladder, because the failed queue has refused it.
@@ -47,6 +51,7 @@ type messageState struct {
 	stored      bool
 	confirmed   bool
 	safeToRetry bool // as the publisher has reported
+	mayRepeat   bool // the confirm of a copy has missed silenceLimit or republishLimit
 	handled     int
 	failed      int // arrivals in the failed queue
 }
@@ -127,6 +132,16 @@ func (c *checker) published(name string, err error) {
 }
 
 // The broker's steps.
+
+// storing allows a duplicate if the broker is so slow that the sender has rightly given up. silence
+// is how long the message has waited since the last answer on its connection.
+func (c *checker) storing(p publish, silence time.Duration) {
+	sender := p.channel.connection.client
+	stopIsOverdue := sender.stopping && time.Since(sender.stopBegan) >= republishLimit
+	if m := c.messages[p.body]; m != nil && (silence >= silenceLimit || stopIsOverdue) {
+		m.mayRepeat = true
+	}
+}
 
 func (c *checker) confirmed(m message) {
 	if original := c.original(m); original != nil {
@@ -319,7 +334,7 @@ func (c *checker) finished() {
 			c.lostOrEarlyf("%s was confirmed, but was neither handled nor stored in the failed queue", name)
 		case m.safeToRetry && m.stored:
 			c.history.failf("SafeToRetry was true for %s, but the broker has stored it", name)
-		case m.handled+m.failed > 1 && !c.scenario.has(brokerEvents...):
+		case m.handled+m.failed > 1 && !m.mayRepeat && !c.scenario.has(brokerEvents...):
 			c.history.failf("%s was handled %d times and failed %d times, without a fault of the broker", name, m.handled, m.failed)
 		}
 	}

@@ -17,10 +17,11 @@ import (
 
 // A client is a program that connects to the broker: the publisher, or one run of a consumer.
 type client struct {
-	name     string
-	stopping bool   // its orderly stop has begun
-	onlyNode string // if set, the client can dial no other node
-	readRate int    // if set, the bytes that reach the client in a second
+	name      string
+	stopping  bool // its orderly stop has begun
+	stopBegan time.Time
+	onlyNode  string // if set, the client can dial no other node
+	readRate  int    // if set, the bytes that reach the client in a second
 }
 
 type connection struct {
@@ -32,6 +33,7 @@ type connection struct {
 	unread   []frame // wait for credit, the oldest first
 	delayed  []frame // wait for broker.roundTrip, the oldest first
 	unsent   []byte
+	answered time.Time  // when a publish last got its ack or nack
 	expired  bool       // the login may no longer publish or bind
 	changed  *sync.Cond // of unsent and closed
 	closed   bool

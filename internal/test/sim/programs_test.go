@@ -163,6 +163,7 @@ func (s *simulation) startConsumer(name string, passive bool) (stop func()) {
 		s.broker.update(func() {
 			s.history.addf("%s begins to stop", name)
 			from.stopping = true
+			from.stopBegan = time.Now()
 		})
 		cancel()
 		s.await(ended, name+" to stop")
