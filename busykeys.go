@@ -63,7 +63,8 @@ func (r *busyReporter) add(key string, due time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	k := r.keys[key]
-	if r.stopped || k == nil && len(r.keys) == maxBusyKeys {
+	noRoom := k == nil && len(r.keys) == maxBusyKeys
+	if r.stopped || noRoom {
 		return
 	}
 	if k == nil {
@@ -76,7 +77,12 @@ func (r *busyReporter) add(key string, due time.Time) {
 		k.lastDue = due
 	}
 	if r.timer == nil {
-		r.note = journal.Note{Kind: journal.Released, Queue: r.queue, Ref: rand.Text(), Since: time.Now().UnixMilli()}
+		r.note = journal.Note{
+			Kind:  journal.Released,
+			Queue: r.queue,
+			Ref:   rand.Text(),
+			Since: time.Now().UnixMilli(),
+		}
 		r.timer = time.AfterFunc(busyCountInterval, r.report)
 	}
 }
@@ -115,11 +121,13 @@ func (r *busyReporter) report() {
 	now := time.Now()
 	keys := r.count(now)
 	if now.Sub(r.logMinute) >= time.Minute {
-		r.logMinute, r.logLines = now, 0
+		r.logMinute = now
+		r.logLines = 0
 	}
 	for _, k := range keys {
 		if k.mustLog && !k.logged && r.logLines < maxNamedBusyKeys {
-			k.logged, r.logLines = true, r.logLines+1
+			k.logged = true
+			r.logLines++
 			r.logger.Info("ladder: a key is busy, its messages wait in the ladder", "queue", r.queue, "key", k.name, "waiting", k.waiting, suggest.Key, r.help)
 		}
 	}
@@ -149,24 +157,37 @@ func (r *busyReporter) count(now time.Time) (keys []*busyKey) {
 			delete(r.keys, name)
 		}
 	}
-	slices.SortFunc(keys, func(a, b *busyKey) int { return cmp.Or(b.waiting-a.waiting, cmp.Compare(a.name, b.name)) })
+	slices.SortFunc(keys, func(a, b *busyKey) int {
+		return cmp.Or(
+			cmp.Compare(b.waiting, a.waiting),
+			cmp.Compare(a.name, b.name),
+		)
+	})
 	return keys
 }
 
 // record writes a note once in a BusyInterval, or sooner if the number of messages has doubled.
 func (r *busyReporter) record(keys []*busyKey, now time.Time) {
-	n, waiting := r.note, 0
-	n.Time, n.Busy, n.Count, n.MoreWaiting = now.UnixMilli(), map[string]int{}, 0, 0
+	n := r.note
+	n.Time = now.UnixMilli()
+	n.Busy = map[string]int{}
+	n.Count = 0
+	n.MoreWaiting = 0
+	waiting := 0
 	for _, k := range keys {
-		if waiting += k.waiting; len(n.Busy) < maxNamedBusyKeys {
+		waiting += k.waiting
+		if len(n.Busy) < maxNamedBusyKeys {
 			n.Busy[k.name] = k.waiting
 		} else {
-			n.Count, n.MoreWaiting = n.Count+1, n.MoreWaiting+k.waiting
+			n.Count++
+			n.MoreWaiting += k.waiting
 		}
 	}
 	outdated := r.notedWaiting > 0 && now.Sub(time.UnixMilli(r.note.Time)) >= journal.BusyInterval
-	if recorder := r.recorder.Load(); recorder != nil && (outdated || waiting > 2*r.notedWaiting) {
-		r.note, r.notedWaiting = n, waiting
+	doubled := waiting > 2*r.notedWaiting
+	if recorder := r.recorder.Load(); recorder != nil && (outdated || doubled) {
+		r.note = n
+		r.notedWaiting = waiting
 		recorder.writer.Add(&n)
 	}
 }

@@ -95,7 +95,8 @@ func (c *Consumer) bind(ctx context.Context, on *session.Session) error {
 			err = c.binder.Bind(ctx, on, c.config.Destinations)
 		}
 	}
-	if c.subscriber.WasReady() && session.Refused(err) || errors.Is(err, binder.ErrSwitching) {
+	rebindRefused := c.subscriber.WasReady() && session.Refused(err)
+	if rebindRefused || errors.Is(err, binder.ErrSwitching) {
 		c.binder.SetBindErr(err)
 		return nil // better to consume without some bindings than not at all
 	}
@@ -133,7 +134,10 @@ func (c *Consumer) keepBound(ctx context.Context, on *session.Session) {
 // queue were isolated. An isolated queue gets its messages through its entry queue, so a direct
 // binding would deliver each message twice.
 func (c *Consumer) respectsIsolation() bool {
-	return c.binder.HasEntry() || c.binder.IsDeferred() || c.config.Passive && c.ladder.hasEntryQueues()
+	if c.binder.HasEntry() || c.binder.IsDeferred() {
+		return true
+	}
+	return c.config.Passive && c.ladder.hasEntryQueues()
 }
 
 // maxArgumentsBytes keeps a queue's arguments within the smallest possible frame_max, 4 KiB.

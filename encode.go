@@ -246,7 +246,8 @@ func wildcardWord(destination string) string {
 // exchange, so the message goes to the lowest level with a routing key that has no bits. No binding
 // matches, and the level's alternate exchange parks the message.
 func (l *Ladder) parkingRoute(destination string) (exchange, key string, err error) {
-	words, last := strings.Split(destination, "."), l.config.Levels-1
+	words := strings.Split(destination, ".")
+	last := l.config.Levels - 1
 	if last < len(words) && (words[last] == "0" || words[last] == "1") {
 		return "", "", fmt.Errorf("%w %q: %s would take word %d for a bit, and not park the message", ErrInvalidDestination, destination, l, last+1)
 	}

@@ -40,7 +40,9 @@ import (
 // The bindings must be declared in the order given, so that no message reaches only the sink.
 func (l *Ladder) exchangeObjects(exchange string) Topology {
 	names := entry.OfExchange(l.prefix, exchange)
-	name, fork, link := names.Queue(), names.Fork(), names.Link()
+	name := names.Queue()
+	fork := names.Fork()
+	link := names.Link()
 	sink := Queue{Name: names.Sink(), Arguments: parkingArguments(Quorum)}
 	sink.Arguments["x-message-ttl"] = int64(0)
 	// No exchange has the sink's name. These two arguments only override policies, which could
@@ -141,8 +143,10 @@ func (l *Ladder) connectExchange(ctx context.Context, on *session.Session, excha
 		return err
 	}
 	t := l.exchangeObjects(exchange)
-	operation, last := "connect exchange "+exchange, t.Bindings[len(t.Bindings)-1:]
-	return declare.Batch(ctx, on, operation, append(declareRequests(t), last[0].request()), func() error {
+	operation := "connect exchange " + exchange
+	last := t.Bindings[len(t.Bindings)-1:]
+	requests := append(declareRequests(t), last[0].request())
+	return declare.Batch(ctx, on, operation, requests, func() error {
 		return on.Do(ctx, func(ch *amqp.Channel) error {
 			bind := declare.NewStep(operation, func() error { return declareBindings(ch, last) })
 			return declare.Run(ctx, append(declareSteps(ch, t), bind))
@@ -189,7 +193,8 @@ func (p *Publisher) watchExchange(exchange string) {
 			requests = append(requests, b.request())
 		}
 	}
-	setup, interval := p.builder.setupFor(exchange), cmp.Or(p.config.Connection.exchangeCheck, exchangeCheckInterval)
+	setup := p.builder.setupFor(exchange)
+	interval := cmp.Or(p.config.Connection.exchangeCheck, exchangeCheckInterval)
 	go func() {
 		var denied *session.Session // asking again on this session would only fill the broker's log
 		for ctx := p.connectCtx; await.Sleep(ctx, interval) == nil; {
@@ -225,7 +230,8 @@ func (l *Ladder) asPublished(d amqp.Delivery) amqp.Delivery {
 		})
 		deaths = append(deaths, death.Table())
 	}
-	d.Exchange, d.Headers = entry.UsersExchange(d.Exchange), maps.Clone(d.Headers)
+	d.Exchange = entry.UsersExchange(d.Exchange)
+	d.Headers = maps.Clone(d.Headers)
 	d.Headers["x-death"] = deaths
 	if hasKey {
 		delete(d.Headers, "CC")

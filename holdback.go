@@ -31,9 +31,22 @@ type holdReporter struct {
 
 func (l *Ladder) newHoldReporter(config ConsumerConfig) *holdReporter {
 	logger, observer := config.Connection.loggerAndObserver()
-	r := &holdReporter{queue: config.Queue, byKey: config.Key != nil, help: l.consumerHints(config).Command("status", config.Queue), logger: logger, observer: observer}
+	r := &holdReporter{
+		queue:    config.Queue,
+		byKey:    config.Key != nil,
+		help:     l.consumerHints(config).Command("status", config.Queue),
+		logger:   logger,
+		observer: observer,
+	}
 	if r.byKey {
-		r.busy = &busyReporter{queue: r.queue, help: r.help, logger: logger, recorder: &r.recorder, keys: map[string]*busyKey{}, held: map[string]bool{}}
+		r.busy = &busyReporter{
+			queue:    r.queue,
+			help:     r.help,
+			logger:   logger,
+			recorder: &r.recorder,
+			keys:     map[string]*busyKey{},
+			held:     map[string]bool{},
+		}
 	}
 	return r
 }

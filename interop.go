@@ -75,8 +75,10 @@ const (
 func NServiceBusMessage(enclosedTypes, contentType string, body []byte) amqp.Publishing {
 	name, _, _ := strings.Cut(enclosedTypes, ",")
 	return amqp.Publishing{
-		Type: name, ContentType: contentType, Body: body,
-		Headers: amqp.Table{nsbEnclosedTypes: enclosedTypes, nsbContentType: contentType},
+		Type:        name,
+		ContentType: contentType,
+		Body:        body,
+		Headers:     amqp.Table{nsbEnclosedTypes: enclosedTypes, nsbContentType: contentType},
 	}
 }
 
@@ -86,7 +88,8 @@ func NServiceBusMessage(enclosedTypes, contentType string, body []byte) amqp.Pub
 func stampNServiceBus(headers amqp.Table, now, due time.Time) {
 	delete(headers, nsbRetriedAt)
 	// TimeSent has only microseconds. Leftover nanoseconds would round a delay of 42 s up to 43 s.
-	now, due = now.Truncate(time.Microsecond), due.Truncate(time.Microsecond)
+	now = now.Truncate(time.Microsecond)
+	due = due.Truncate(time.Microsecond)
 	text, _ := headers[nsbTimeSent].(string)
 	sent, ok := parseNServiceBusTime(text)
 	delay := ceilUnits(max(due.Sub(sent), 0), time.Second)

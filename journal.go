@@ -67,13 +67,19 @@ type recordedHold struct {
 	repeatTimer *time.Timer
 }
 
-// These limits keep the notes about many held-back keys from displacing all other notes. Beyond
-// maxPromptHolds, a failed probe is recorded only when the hold's note is repeated.
-const maxPromptHolds, maxRecordedHolds = 20, 250
+// These limits keep the notes about many held-back keys from displacing all other notes.
+const (
+	// Beyond maxPromptHolds, a failed probe is recorded only when the hold's note is repeated.
+	maxPromptHolds = 20
+	// Beyond maxRecordedHolds, a hold is only counted.
+	maxRecordedHolds = 250
+)
 
 // newJournalRecorder starts a recorder. config.Connection must have been validated.
 func (l *Ladder) newJournalRecorder(config ConsumerConfig) *journalRecorder {
-	c, name, hints := config.Connection, l.JournalStream(), l.consumerHints(config)
+	c := config.Connection
+	name := l.JournalStream()
+	hints := l.consumerHints(config)
 	logger, observer := c.loggerAndObserver()
 	connection, _ := c.sessionConfig("journal")
 	connection.Quota = nil
@@ -82,8 +88,13 @@ func (l *Ladder) newJournalRecorder(config ConsumerConfig) *journalRecorder {
 		sender.Declare = l.declareJournal
 	}
 	s := &journalRecorder{queue: config.Queue, holds: map[string]*recordedHold{}}
-	s.writer, s.releaseWriter = c.journals.Join(journal.Key{Stream: name, Passive: config.Passive}, journal.WriterConfig{
-		Transport: sender, Program: c.name(), Slack: l.config.Slack, CloseTimeout: time.Second, SendEmptyAtStart: true,
+	key := journal.Key{Stream: name, Passive: config.Passive}
+	s.writer, s.releaseWriter = c.journals.Join(key, journal.WriterConfig{
+		Transport:        sender,
+		Program:          c.name(),
+		Slack:            l.config.Slack,
+		CloseTimeout:     time.Second,
+		SendEmptyAtStart: true,
 		OnHealthChange: func(err error) {
 			if err == nil {
 				logger.Info("ladder: writing to the journal works again", "stream", name)
@@ -94,7 +105,11 @@ func (l *Ladder) newJournalRecorder(config ConsumerConfig) *journalRecorder {
 		OnDrop: func(notes int, cause error) {
 			logger.Warn("ladder: notes for the journal were dropped", "stream", name, "notes", notes, "error", cause, suggest.Key, l.inspectCommand())
 			if o, ok := observer.(JournalObserver); ok {
-				if err := safe.Call(func() error { o.NotesDropped(JournalEvent{Stream: name, Notes: notes, Err: cause}); return nil }); err != nil {
+				err := safe.Call(func() error {
+					o.NotesDropped(JournalEvent{Stream: name, Notes: notes, Err: cause})
+					return nil
+				})
+				if err != nil {
 					logger.Error("ladder: the Observer panicked", "stream", name, "error", err)
 				}
 			}
@@ -130,12 +145,14 @@ func (s *journalRecorder) recordAttempt(r *receivedMessage, v decision, err erro
 		n = newNote(journal.Retried, r, endedAt)
 		n.Next = endedAt.Add(v.delay).UnixMilli()
 		if !v.countsAsAttempt {
-			n.Kind, v.reason = journal.Postponed, fmt.Sprint(err)
+			n.Kind = journal.Postponed
+			v.reason = fmt.Sprint(err)
 		}
 	default:
 		return
 	}
-	n.Reason, n.Again = v.reason, again
+	n.Reason = v.reason
+	n.Again = again
 	s.writer.Add(n)
 }
 
@@ -164,8 +181,13 @@ func (s *journalRecorder) recordLate(r *receivedMessage) {
 func newNote(kind journal.Kind, r *receivedMessage, at time.Time) *journal.Note {
 	d := r.delivery
 	n := &journal.Note{
-		Kind: kind, Time: at.UnixMilli(), Queue: d.Queue, Destination: d.Destination, ID: d.MessageId, Attempt: d.Attempt,
-		Due: journal.ValidTimeOrZero(d.NotBefore.UnixMilli()),
+		Kind:        kind,
+		Time:        at.UnixMilli(),
+		Queue:       d.Queue,
+		Destination: d.Destination,
+		ID:          d.MessageId,
+		Attempt:     d.Attempt,
+		Due:         journal.ValidTimeOrZero(d.NotBefore.UnixMilli()),
 	}
 	if r.hasKey {
 		n.SetKey(r.key)
@@ -188,7 +210,12 @@ func (s *journalRecorder) recordHold(h gate.Hold, byKey bool) {
 	}
 	if !known {
 		r = &recordedHold{note: journal.Note{
-			Kind: journal.Holding, Queue: s.queue, Key: h.Key, Reason: fmt.Sprint(h.Cause), Ref: rand.Text(), Since: h.Since.UnixMilli(),
+			Kind:   journal.Holding,
+			Queue:  s.queue,
+			Key:    h.Key,
+			Reason: fmt.Sprint(h.Cause),
+			Ref:    rand.Text(),
+			Since:  h.Since.UnixMilli(),
 		}}
 		if byKey {
 			r.note.Kind = journal.KeyHolding
@@ -202,14 +229,16 @@ func (s *journalRecorder) recordHold(h gate.Hold, byKey bool) {
 		})
 		s.holds[h.Key] = r
 	}
-	r.note.LastError, r.note.Next = fmt.Sprint(h.LastErr), h.NextProbe.UnixMilli()
+	r.note.LastError = fmt.Sprint(h.LastErr)
+	r.note.Next = h.NextProbe.UnixMilli()
 	if !known || len(s.holds) <= maxPromptHolds {
 		s.writeHold(r)
 	}
 }
 
 func (s *journalRecorder) writeHold(r *recordedHold) {
-	r.note.Time, r.note.Count = time.Now().UnixMilli(), s.total-len(s.holds)
+	r.note.Time = time.Now().UnixMilli()
+	r.note.Count = s.total - len(s.holds)
 	s.writer.Add(&r.note)
 	r.repeatTimer.Reset(journal.HoldingInterval)
 }
@@ -231,5 +260,13 @@ func (s *journalRecorder) recordHoldEnd(h gate.Hold, why string) {
 	if r.note.Kind == journal.KeyHolding {
 		kind = journal.KeyReleased
 	}
-	s.writer.Add(&journal.Note{Kind: kind, Time: time.Now().UnixMilli(), Queue: s.queue, Key: h.Key, Reason: why, Ref: r.note.Ref, Since: r.note.Since})
+	s.writer.Add(&journal.Note{
+		Kind:   kind,
+		Time:   time.Now().UnixMilli(),
+		Queue:  s.queue,
+		Key:    h.Key,
+		Reason: why,
+		Ref:    r.note.Ref,
+		Since:  r.note.Since,
+	})
 }

@@ -24,7 +24,8 @@ import (
 // ladder cannot carry a retry, the message goes to the failed queue instead. If store returns an
 // error, the outcome is OutcomeRequeued.
 func (w *worker) store(lifetimes consume.Lifetimes, r *receivedMessage, v decision, handlerErr error, endedAt time.Time) (_ decision, err error) {
-	ctx, d := lifetimes.Sending, r.delivery
+	ctx := lifetimes.Sending
+	d := r.delivery
 	if v.outcome == OutcomeRetried {
 		err = w.sendWithRetry(ctx, d, func() error {
 			err := w.retry(ctx, r, v, endedAt)
@@ -48,9 +49,11 @@ func (w *worker) store(lifetimes consume.Lifetimes, r *receivedMessage, v decisi
 // retry sends a message into the ladder for another attempt, which is due at endedAt plus v.delay.
 func (w *worker) retry(ctx context.Context, r *receivedMessage, v decision, endedAt time.Time) error {
 	d := r.delivery
-	headers, attempt := unchangedHeaders(d), d.Attempt
+	headers := unchangedHeaders(d)
+	attempt := d.Attempt
 	if v.countsAsAttempt {
-		headers, attempt = failureHeaders(r, v.reason, endedAt), d.Attempt+1
+		headers = failureHeaders(r, v.reason, endedAt)
+		attempt++
 	}
 	if v.outcome == "" && w.recorder != nil && !isRetryOrReplay(d) { // no outcome means no attempt
 		headers[headerUntried] = true
@@ -59,7 +62,8 @@ func (w *worker) retry(ctx context.Context, r *receivedMessage, v decision, ende
 		headers[wire.HeaderDeferred] = true
 	}
 	w.addOrigin(r, headers)
-	if v.failedProbe && (w.queueIsClassic.Load() || d.Priority > defaultQuorumPriority) {
+	mayOvertake := w.queueIsClassic.Load() || d.Priority > defaultQuorumPriority
+	if v.failedProbe && mayOvertake {
 		// The consumer used this message to test whether an outage is over. Drop the priority, or
 		// the message would overtake all others and be used for the next test too. The handler
 		// still sees the priority, because addOrigin has saved it in a header.
@@ -74,11 +78,12 @@ const defaultQuorumPriority = 4
 // moveToBack sends a message to the end of its queue, with the same due time. It is for messages
 // whose handler is not allowed to start now.
 func (w *worker) moveToBack(lifetimes consume.Lifetimes, r *receivedMessage) {
-	d, outcome := r.delivery, OutcomeRetried
+	d := r.delivery
 	due := d.NotBefore
 	if due.IsZero() || time.Until(due) > 0 {
 		due = time.Now()
 	}
+	outcome := OutcomeRetried
 	err := w.sendWithRetry(lifetimes.Sending, d, func() error {
 		err := w.retry(lifetimes.Sending, r, decision{}, due)
 		if cannotBeSent(err) {
@@ -97,14 +102,16 @@ func (w *worker) moveToBack(lifetimes consume.Lifetimes, r *receivedMessage) {
 // for the end of a pause. If the ladder cannot carry the message, deferMessage leaves it unsettled
 // and returns a permanent error.
 func (w *worker) deferMessage(lifetimes consume.Lifetimes, r *receivedMessage, delay time.Duration, forKey bool) error {
-	d, now := r.delivery, time.Now()
+	d := r.delivery
+	now := time.Now()
 	v := w.withDelayOfAtLeast(decision{deferred: true}, delay)
 	v = w.withinMaxAge(v, d, now)
 	var refusal error
 	err := w.sendWithRetry(lifetimes.Sending, d, func() error {
 		err := w.retry(lifetimes.Sending, r, v, now)
 		if cannotBeSent(err) {
-			refusal, err = err, nil
+			refusal = err
+			return nil
 		}
 		return err
 	})
@@ -126,7 +133,8 @@ func (w *worker) deferMessage(lifetimes consume.Lifetimes, r *receivedMessage, d
 // fail sends a message to the failed queue. If that queue keeps refusing, for example because it is
 // full, the message waits in the ladder for another try, which frees its prefetch slot.
 func (w *worker) fail(lifetimes consume.Lifetimes, r *receivedMessage, headers amqp.Table) error {
-	ctx, d := lifetimes.Sending, r.delivery
+	ctx := lifetimes.Sending
+	d := r.delivery
 	headers[HeaderAttempt] = int64(d.Attempt)
 	w.addOrigin(r, headers)
 	due, waited := d.Headers[headerFailed]
@@ -178,7 +186,13 @@ func (w *worker) sendToLadder(ctx context.Context, d *Delivery, attempt int, hea
 		if headers[wire.HeaderDeferred] != nil {
 			out.slack = 0 // with Config.Slack, deferred messages would return in large bursts
 		}
-		out.Setup, out.NackIsFinal = retrySetup{ladderSetup{w.ladder, w.config.Passive}, w.config.Queue, viaEntry, w.binder.Renewal()}, true
+		out.Setup = retrySetup{
+			ladderSetup: ladderSetup{ladder: w.ladder, passive: w.config.Passive},
+			queue:       w.config.Queue,
+			viaEntry:    viaEntry,
+			renewal:     w.binder.Renewal(),
+		}
+		out.NackIsFinal = true
 		err := w.publisher.send(ctx, out)
 		if err == nil && len(out.bccKeys()) < len(out.original.keys) {
 			w.warnDeadLetterKeys(fmt.Sprintf("a retry cannot carry all of the keys %q, because they would disturb the ladder's routing", out.original.keys))
@@ -200,7 +214,8 @@ func (w *worker) sendToLadder(ctx context.Context, d *Delivery, attempt int, hea
 
 func (w *worker) sendToFailedQueue(ctx context.Context, d *Delivery, headers amqp.Table) error {
 	out := w.publisher.builder.rebuildForQueue(ctx, &d.Delivery, w.config.FailedQueue, headers)
-	out.Setup, out.NackIsFinal = w.failedQueue, true
+	out.Setup = w.failedQueue
+	out.NackIsFinal = true
 	return w.publisher.send(ctx, out)
 }
 
@@ -256,7 +271,8 @@ func (r *recentError) set(err error) bool {
 	before := r.get()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.err, r.setAt = err, time.Now()
+	r.err = err
+	r.setAt = time.Now()
 	return before == nil
 }
 
@@ -279,7 +295,8 @@ func (r *recentError) get() error {
 
 // addOrigin adds headers that keep the message's original exchange, routing keys, user and age.
 func (w *worker) addOrigin(r *receivedMessage, headers amqp.Table) {
-	d, origin := r.delivery, r.origin
+	d := r.delivery
+	origin := r.origin
 	if d.UserId != "" {
 		origin.User = d.UserId
 		origin.Proof = w.signer.Proof(&origin, &d.Delivery)

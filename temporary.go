@@ -82,7 +82,8 @@ func (l *Ladder) splitShared(destinations []string) (shared, others []string) {
 // a permanent queue too. The queue empties by its TTL and not by a length limit of 0, with which a
 // policy's reject-publish would make it refuse all messages.
 func (l *Ladder) sharedEntryObjects() Topology {
-	name, input := entry.SharedQueue(l.prefix), entry.SharedInput(l.prefix)
+	name := entry.SharedQueue(l.prefix)
+	input := entry.SharedInput(l.prefix)
 	arguments := parkingArguments(Quorum)
 	arguments["x-message-ttl"] = int64(0)
 	arguments["x-dead-letter-exchange"] = name

@@ -18,9 +18,13 @@ const (
 // logIfLate writes to the log and the journal if a first attempt's lateness exceeds LateAfter.
 // Without this, a late message that succeeds would leave no trace.
 func (w *worker) logIfLate(r *receivedMessage) {
-	d, limit := r.delivery, w.config.LateAfter
-	if limit < 0 || d.Attempt != 1 || d.Lateness <= limit || d.Lateness-w.ladder.maxRounding(d, wire.LadderKey(r.raw)) <= limit ||
-		w.gate.CausedDelay(d.NotBefore) {
+	d := r.delivery
+	limit := w.config.LateAfter
+	if limit < 0 || d.Attempt != 1 || d.Lateness <= limit {
+		return
+	}
+	rounding := w.ladder.maxRounding(d, wire.LadderKey(r.raw))
+	if d.Lateness-rounding <= limit || w.gate.CausedDelay(d.NotBefore) {
 		return
 	}
 	w.recorder.recordLate(r)
@@ -29,8 +33,9 @@ func (w *worker) logIfLate(r *receivedMessage) {
 		"due", d.NotBefore.UTC(), "late", d.Lateness.Round(time.Millisecond).String(), "redelivered", d.Redelivered,
 	})
 	if left, ok := wire.LastHop(r.raw.Headers); ok {
+		started := d.NotBefore.Add(d.Lateness)
 		// Clamp the result, because the broker's clock can differ from ours and the publisher's.
-		waited := min(max(d.NotBefore.Add(d.Lateness).Sub(left), 0), d.Lateness)
+		waited := min(max(started.Sub(left), 0), d.Lateness)
 		attributes = append(attributes, "in_queue", waited.Truncate(time.Second).String())
 	}
 	w.logger.Warn(logLate, append(attributes, suggest.Key, w.ladder.inspectCommand())...)
@@ -40,17 +45,23 @@ func (w *worker) logIfLate(r *receivedMessage) {
 // in the ladder, and its due time can be meant for the handler, as Celery's is.
 func (w *worker) logIfEarly(r *receivedMessage) {
 	if d := r.delivery; d.Lateness <= -time.Minute && len(wire.Deaths(r.raw.Headers)) > 0 {
+		early := d.Lateness.Abs().Round(time.Second)
 		w.logger.Error(logEarly, "queue", d.Queue, "destination", d.Destination, "message_id", wire.PublishedID(&d.Delivery),
-			"due", d.NotBefore.UTC(), "early", d.Lateness.Abs().Round(time.Second).String(), suggest.Key, w.ladder.inspectCommand())
+			"due", d.NotBefore.UTC(), "early", early.String(), suggest.Key, w.ladder.inspectCommand())
 	}
 }
 
 // watchHandler returns a timer that logs the message ten seconds after HandlerTimeout. Without a
 // timeout, it waits for the five minutes after which `ladder status` calls a queue stalled.
 func (w *worker) watchHandler(d *Delivery) *time.Timer {
-	limit, destination, id := 5*time.Minute, d.Destination, d.MessageId // the handler may change d
+	const (
+		stalledAfter = 5 * time.Minute
+		gracePeriod  = 10 * time.Second
+	)
+	destination, id := d.Destination, d.MessageId // the handler may change d
+	limit := stalledAfter
 	if timeout := w.config.HandlerTimeout; timeout > 0 {
-		limit = max(timeout, timeout+10*time.Second) // the sum can overflow
+		limit = max(timeout, timeout+gracePeriod) // the sum can overflow
 	}
 	return time.AfterFunc(limit, func() {
 		w.logger.Warn(logHanging, "queue", w.config.Queue, "destination", destination, "message_id", id, "after", limit.String())
