@@ -26,5 +26,8 @@ func (b Backoff) Jittered(failures int) time.Duration {
 
 // Wait sleeps for the Jittered delay. It returns false if ctx has ended.
 func (b Backoff) Wait(ctx context.Context, failures int) bool {
-	return (failures == 0 || Sleep(ctx, b.Jittered(failures)) == nil) && ctx.Err() == nil
+	if failures != 0 && Sleep(ctx, b.Jittered(failures)) != nil {
+		return false
+	}
+	return ctx.Err() == nil
 }
