@@ -56,10 +56,11 @@ func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []s
 func (b *Binder) splitDestinations(destinations []string) (direct, movable []string) {
 	direct = []string{b.ladder.RetryDestination(b.queue)}
 	for _, destination := range destinations {
+		isEntry := destination == b.entryDestination
 		switch {
-		case !b.ladderHasEntries() || entry.IsRetry(destination) && destination != b.entryDestination:
+		case !b.ladderHasEntries(), entry.IsRetry(destination) && !isEntry:
 			direct = append(direct, destination)
-		case destination != b.entryDestination:
+		case !isEntry:
 			movable = append(movable, destination)
 		}
 	}
@@ -87,7 +88,8 @@ func (b *Binder) bindDestinations(ctx context.Context, on *session.Session, dest
 	if len(destinations) == 0 {
 		return nil
 	}
-	l, asked := b.ladder, time.Now()
+	l := b.ladder
+	asked := time.Now()
 	isolated, err := b.isIsolated(ctx, on)
 	if errors.Is(err, session.ErrAccessRefused) {
 		// Record the refusal, so that operators can see that the consumer bypasses the entry queue.

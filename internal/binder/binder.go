@@ -83,8 +83,17 @@ type Binder struct {
 func New(l Ladder, queue string, group *Group, entries *Entries, hints suggest.Program, logger *slog.Logger) *Binder {
 	names := entry.Of(l.String(), queue)
 	return &Binder{
-		ladder: l, queue: queue, group: group, names: names, entryDestination: names.Address(), entries: entries,
-		logger: logger, hints: hints, checkInterval: defaultCheckInterval, renewInterval: defaultRenewInterval, renewal: make(Renewal, 1),
+		ladder:           l,
+		queue:            queue,
+		group:            group,
+		names:            names,
+		entryDestination: names.Address(),
+		entries:          entries,
+		logger:           logger,
+		hints:            hints,
+		checkInterval:    defaultCheckInterval,
+		renewInterval:    defaultRenewInterval,
+		renewal:          make(Renewal, 1),
 	}
 }
 
@@ -138,11 +147,16 @@ func (b *Binder) IsolateIfNew(ctx context.Context, on *session.Session, argument
 // RejectsWhenFull reports whether queue arguments combine a length limit with reject-publish.
 func RejectsWhenFull(arguments map[string]any) bool {
 	overflow, _ := arguments["x-overflow"].(string)
-	return strings.HasPrefix(overflow, "reject-publish") && (arguments["x-max-length"] != nil || arguments["x-max-length-bytes"] != nil)
+	limited := arguments["x-max-length"] != nil || arguments["x-max-length-bytes"] != nil
+	return limited && strings.HasPrefix(overflow, "reject-publish")
 }
 
 func (b *Binder) isQueueMissing(ctx context.Context, on *session.Session) bool {
-	return entry.CanLookFor(b.queue, on.VHost()) && errors.Is(session.Explain(on.Pipeline(ctx, declare.QueueExistsRequest(b.queue))), session.ErrMissing)
+	if !entry.CanLookFor(b.queue, on.VHost()) {
+		return false
+	}
+	err := on.Pipeline(ctx, declare.QueueExistsRequest(b.queue))
+	return errors.Is(session.Explain(err), session.ErrMissing)
 }
 
 // CheckEntryExists returns nil if the entry queue exists, judging by the exchange of the same name.
@@ -221,7 +235,8 @@ func (b *Binder) DeferEntry(ctx context.Context, on *session.Session, temporary 
 // Consumers do not isolate a temporary queue, because the entry queue would stay bound after the
 // queue is gone, and collect undeliverable messages. Call WarnIfNotIsolated after Bind.
 func (b *Binder) WarnIfNotIsolated(info declare.QueueInfo) {
-	if b.ladderHasEntries() && info.Temporary && RejectsWhenFull(info.Arguments) && !b.isolated.Load() {
+	blocksWhenFull := RejectsWhenFull(info.Arguments) && !b.isolated.Load()
+	if b.ladderHasEntries() && info.Temporary && blocksWhenFull {
 		b.warnNotIsolatedOnce.Do(func() {
 			b.logger.Warn("ladder: temporary queue is not isolated, and delays all others while it is full: remove reject-publish, or isolate it",
 				"queue", b.queue, suggest.Key, b.hints.Command("isolate", b.queue))

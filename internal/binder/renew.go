@@ -29,7 +29,10 @@ const (
 )
 
 // SetRenewInterval overrides both default intervals. Tests call it before the consumer runs.
-func (b *Binder) SetRenewInterval(d time.Duration) { b.checkInterval, b.renewInterval = d, d }
+func (b *Binder) SetRenewInterval(d time.Duration) {
+	b.checkInterval = d
+	b.renewInterval = d
+}
 
 // SetCheckInterval overrides defaultCheckInterval. Tests call it before the consumer runs.
 func (b *Binder) SetCheckInterval(d time.Duration) { b.checkInterval = d }
@@ -89,7 +92,8 @@ func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destination
 		if ctx.Err() == nil && errors.Is(err, session.ErrMissing) {
 			on.KnownBindings(b.names.Ladder).Clear()
 		}
-		if ctx.Err() == nil && (err == nil || session.Refused(err) || errors.Is(err, ErrSwitching)) {
+		reportable := err == nil || session.Refused(err) || errors.Is(err, ErrSwitching)
+		if ctx.Err() == nil && reportable {
 			b.SetBindErr(err)
 		}
 	}
@@ -132,9 +136,11 @@ func (b *Binder) checkRoute(ctx context.Context, on *session.Session) bool {
 	}
 	if b.usesShared.Load() {
 		shared := entry.SharedQueue(b.names.Ladder)
-		requests = append(requests, queue(shared), exchange(shared), exchange(entry.SharedInput(b.names.Ladder)), exchange(b.names.Presence()))
+		input := entry.SharedInput(b.names.Ladder)
+		requests = append(requests, queue(shared), exchange(shared), exchange(input), exchange(b.names.Presence()))
 	}
-	err := session.Explain(on.Pipeline(session.InBackground(ctx), append(requests, exchange(b.ladder.DeliveryExchange()))...))
+	requests = append(requests, exchange(b.ladder.DeliveryExchange()))
+	err := session.Explain(on.Pipeline(session.InBackground(ctx), requests...))
 	if ctx.Err() == nil && errors.Is(err, session.ErrMissing) {
 		on.KnownBindings(b.names.Ladder).RemoveQueue(b.queue)
 		b.logger.Warn("ladder: part of the queue's route was deleted, binding again; messages may have been parked, or deleted with an entry queue",
@@ -145,7 +151,10 @@ func (b *Binder) checkRoute(ctx context.Context, on *session.Session) bool {
 
 // renewalCalls returns how many calls a renewal makes if nothing is missing.
 func (b *Binder) renewalCalls(destinations []string) int {
-	const entryBindings, marks = 2, 2
+	const (
+		entryBindings = 2
+		marks         = 2
+	)
 	direct, movable := b.splitDestinations(destinations)
 	calls := len(direct) + len(movable)
 	if b.ladderHasEntries() {

@@ -20,7 +20,8 @@ const maxShortExpiry = time.Hour
 func IsShortLived(info declare.QueueInfo) bool {
 	expires, ok := table.Integer(info.Arguments["x-expires"])
 	expiresSoon := info.Classic && ok && expires <= maxShortExpiry.Milliseconds()
-	return (info.Ephemeral || expiresSoon) && !RejectsWhenFull(info.Arguments)
+	goesAway := info.Ephemeral || expiresSoon
+	return goesAway && !RejectsWhenFull(info.Arguments)
 }
 
 // SetShortLived says whether the queue [IsShortLived]. Call it before Bind.
