@@ -52,7 +52,9 @@ func (c *Client) awaitConnection(ctx context.Context, setup Setup) (*connection,
 		case session.Refused(err):
 			return nil, err
 		case !retryBackoff.Wait(ctx, math.MaxInt): // math.MaxInt selects the longest back-off
-			return nil, fmt.Errorf("%w: %w", cmp.Or(c.connectionFor(s).blockedErr(), session.NotConnected(s.SetUpErr(setup))), ctx.Err())
+			blocked := c.connectionFor(s).blockedErr()
+			reason := cmp.Or(blocked, session.NotConnected(s.SetUpErr(setup)))
+			return nil, fmt.Errorf("%w: %w", reason, ctx.Err())
 		}
 	}
 }
@@ -92,7 +94,9 @@ func (c *Client) Send(ctx context.Context, m *Message) error {
 		if !retry {
 			return err
 		}
-		if err != nil && (m.Attempts == 0 || last == nil || !errors.Is(err, ErrBacklog)) { // the reason for a retry says more
+		// The reason for a retry says more than ErrBacklog.
+		keepLast := m.Attempts != 0 && last != nil && errors.Is(err, ErrBacklog)
+		if err != nil && !keepLast {
 			last = err
 		}
 		if errors.Is(err, ErrNacked) && m.Exchange != "" && m.Setup.Exchange(m.Exchange).MultiQueue {
@@ -146,12 +150,16 @@ type nackBackoff struct {
 	usedDeadline time.Time     // the deadline for which a final attempt has already been scheduled
 }
 
-const minNackDelay, maxNackDelay = 300 * time.Millisecond, time.Minute
+const (
+	minNackDelay = 300 * time.Millisecond
+	maxNackDelay = time.Minute
+)
 
 // next returns the time until the next attempt. It schedules one attempt shortly before ctx's
 // deadline, in case the rejecting queue has room by then.
 func (b *nackBackoff) next(ctx context.Context) time.Duration {
-	b.delay = min(max(3*b.delay, minNackDelay), maxNackDelay)
+	const growth = 3
+	b.delay = min(max(growth*b.delay, minNackDelay), maxNackDelay)
 	wait := b.delay/2 + rand.N(b.delay)
 	deadline := *deadlineOf(ctx).Load()
 	left := time.Until(deadline)

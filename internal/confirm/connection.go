@@ -66,7 +66,12 @@ func (c *connection) drainAndDrop() {
 
 // sendOnce makes one attempt to send a message. It returns true if another attempt can succeed.
 func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err error) {
-	peer := Peer{User: c.session.User, Version: c.session.Version(), FrameSize: c.session.FrameSize(), Generation: c.session.Generation}
+	peer := Peer{
+		User:       c.session.User,
+		Version:    c.session.Version(),
+		FrameSize:  c.session.FrameSize(),
+		Generation: c.session.Generation,
+	}
 	if err := cmp.Or(m.Path.Fit(peer), c.limits.checkSize(m)); err != nil {
 		return false, err
 	}
@@ -127,7 +132,10 @@ func rerouteIfRefused(m *Message, pc *publishChannel, outcome outcome) bool {
 	case channelClosed:
 		<-pc.closed
 		refused := asPublishRefusal(pc.closeErr)
-		if refused == nil || refused.Code != amqp.AccessRefused && refused.Code != amqp.NotFound {
+		if refused == nil {
+			return false
+		}
+		if refused.Code != amqp.AccessRefused && refused.Code != amqp.NotFound {
 			return false
 		}
 		m.MaybeSent = m.MaybeSent || !pc.wasClosedBecauseOf(m, refused)

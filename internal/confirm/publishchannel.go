@@ -55,8 +55,10 @@ var quarantineKey = channelKey{isolated: true}
 
 func newPublishChannel(c *connection, key channelKey) *publishChannel {
 	pc := &publishChannel{
-		connection: c, window: window{key: key},
-		opened: make(chan struct{}), closed: make(chan struct{}),
+		connection: c,
+		window:     window{key: key},
+		opened:     make(chan struct{}),
+		closed:     make(chan struct{}),
 	}
 	go pc.run()
 	return pc
@@ -161,7 +163,8 @@ func (pc *publishChannel) send(ctx context.Context, m *Message) outcome {
 	}
 	if a.outcome != unsent {
 		m.Attempts++
-		m.Key, m.writtenAt = a.key, a.writtenAt
+		m.Key = a.key
+		m.writtenAt = a.writtenAt
 	}
 	return a.outcome
 }
@@ -265,11 +268,13 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 	if !ok {
 		return nil
 	}
-	a.key, a.writtenAt = key, time.Now()
+	a.key = key
+	a.writtenAt = time.Now()
 	pc.unconfirmed.Add(1)
 	var msg amqp.Publishing
 	a.routingKey, msg = a.message.Path.Stamp(key)
-	msg.Body, a.body = a.body, nil
+	msg.Body = a.body
+	a.body = nil
 	confirm, err := pc.channel.PublishWithDeferredConfirm(exchange, a.routingKey, true, false, msg)
 	if errors.Is(err, amqp.ErrClosed) {
 		// The channel closed before the last frame was written, so the message was not sent.
@@ -288,7 +293,8 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 // claimRoute waits until the message can be written, and all bindings on its route exist. It then
 // sets a.claimed, and returns the route for this moment. Don't write the message if ok is false.
 func (a *attempt) claimRoute(ctx context.Context) (exchange, key string, ok bool) {
-	pc, m := a.channel, a.message
+	pc := a.channel
+	m := a.message
 	// If the end of ctx has made one message of a batch skip its write, all later ones must skip too.
 	for pc.awaitWritable(ctx, m) && ctx.Err() == nil && a.claimed.CompareAndSwap(false, true) {
 		exchange, key, err := m.Path.Route()

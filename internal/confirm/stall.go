@@ -153,8 +153,10 @@ func (c *connection) nextRoundTrip() <-chan struct{} {
 	if c.roundTripPending {
 		return c.roundTripDone
 	}
-	previous, done := c.roundTripDone, make(chan struct{})
-	c.roundTripDone, c.roundTripPending = done, true
+	previous := c.roundTripDone
+	done := make(chan struct{})
+	c.roundTripDone = done
+	c.roundTripPending = true
 	go func() {
 		defer close(done)
 		if previous != nil {
@@ -164,7 +166,9 @@ func (c *connection) nextRoundTrip() <-chan struct{} {
 		c.roundTripPending = false
 		c.mu.Unlock()
 		// This call changes nothing and needs no permission.
-		_ = c.session.PipelineBestEffort(context.Background(), func(ch *amqp.Channel, _ bool) error { return ch.Qos(0, 0, false) })
+		_ = c.session.PipelineBestEffort(context.Background(), func(ch *amqp.Channel, _ bool) error {
+			return ch.Qos(0, 0, false)
+		})
 	}()
 	return done
 }

@@ -51,7 +51,8 @@ type window struct {
 func (w *window) enqueue(a *attempt) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	a.message.behindOthers, a.waiter = len(w.inFlight) > 0, w.waiting.PushBack(a)
+	a.message.behindOthers = len(w.inFlight) > 0
+	a.waiter = w.waiting.PushBack(a)
 	if now := time.Now(); w.admits(a, now) { // spares a full window the search
 		w.grant(now)
 	}
@@ -97,7 +98,8 @@ func (w *window) grant(now time.Time) {
 		w.sinceCaughtUp++
 		w.inFlight = append(w.inFlight, a)
 		a.grantedAt = now
-		a.prevWriteDone, w.lastWriteDone = w.lastWriteDone, a.writeDone
+		a.prevWriteDone = w.lastWriteDone
+		w.lastWriteDone = a.writeDone
 		close(a.slotGranted)
 	}
 }
