@@ -28,7 +28,8 @@ func (s *Shared[T]) Join(open func() T) T {
 func (s *Shared[T]) Leave(ctx context.Context) error {
 	s.mu.Lock()
 	s.users--
-	last, value := s.users == 0, s.value
+	last := s.users == 0
+	value := s.value
 	s.mu.Unlock()
 	if !last {
 		return nil

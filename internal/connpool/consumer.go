@@ -102,7 +102,8 @@ func (c *Consumer) BeginRejoin(ctx context.Context) *session.Session {
 // PostponeRejoin leaves the shared connection, and doubles the rejoin delay.
 func (c *Consumer) PostponeRejoin(ctx context.Context) {
 	_ = c.pool.Leave(ctx)
-	c.shared, c.rejoinDelay = nil, min(max(2*c.rejoinDelay, c.minRejoinDelay), faultTTL)
+	c.shared = nil
+	c.rejoinDelay = min(max(2*c.rejoinDelay, c.minRejoinDelay), faultTTL)
 }
 
 // CompleteRejoin switches to the shared connection. The consumer's own connection is closed in the
