@@ -61,7 +61,10 @@ func (a *ackBatcher) ack(tag uint64) (wait func() error) {
 	if mustSend {
 		a.send(b)
 	}
-	return func() error { <-b.sent; return b.err }
+	return func() error {
+		<-b.sent
+		return b.err
+	}
 }
 
 // add returns the batch to wait for, or nil if acks are delayed.
@@ -147,7 +150,8 @@ func (a *ackBatcher) delay() {
 	defer a.mu.Unlock()
 	if !a.delayed {
 		go a.send(a.batch) // its callers are waiting
-		a.batch, a.delayed = nil, true
+		a.batch = nil
+		a.delayed = true
 	}
 }
 
@@ -165,7 +169,8 @@ func (a *ackBatcher) flush() {
 func (a *ackBatcher) resume() {
 	a.mu.Lock()
 	b := a.batch
-	a.batch, a.delayed = nil, false
+	a.batch = nil
+	a.delayed = false
 	a.mu.Unlock()
 	a.send(b)
 }

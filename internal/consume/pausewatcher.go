@@ -58,9 +58,15 @@ type pauseWatcher struct {
 
 func newPauseWatcher(config *Config) *pauseWatcher {
 	return &pauseWatcher{
-		queue: config.Queue, names: config.Names, passive: config.Passive, logger: config.Logger, program: config.Hints,
-		pauseInterval: pausePollInterval, resumeInterval: resumePollInterval, maxAckDelay: defaultMaxAckDelay,
-		hintInFlight: make(chan struct{}, 1),
+		queue:          config.Queue,
+		names:          config.Names,
+		passive:        config.Passive,
+		logger:         config.Logger,
+		program:        config.Hints,
+		pauseInterval:  pausePollInterval,
+		resumeInterval: resumePollInterval,
+		maxAckDelay:    defaultMaxAckDelay,
+		hintInFlight:   make(chan struct{}, 1),
 	}
 }
 
@@ -154,7 +160,8 @@ func (w *pauseWatcher) isPausedNow(ctx context.Context, on *session.Session) boo
 	}
 	hinted, err := w.hintExists(ctx, nil)
 	w.hintRefused.Store(errors.Is(err, session.ErrAccessRefused))
-	if err == nil && !hinted || w.hintRefused.Load() {
+	noHint := err == nil && !hinted
+	if noHint || w.hintRefused.Load() {
 		return false
 	}
 	var paused atomic.Bool
@@ -213,7 +220,10 @@ func (w *pauseWatcher) hintExists(ctx context.Context, consuming *session.Sessio
 func (w *pauseWatcher) untilResumed(ctx context.Context, on *session.Session, untilRefused bool) (context.Context, context.CancelFunc) {
 	return w.pollUntil(ctx, func(ctx context.Context) bool {
 		paused, err := w.names.Paused().Peek(ctx, on, true)
-		return err == nil && !paused || untilRefused && errors.Is(err, session.ErrAccessRefused)
+		if err != nil {
+			return untilRefused && errors.Is(err, session.ErrAccessRefused)
+		}
+		return !paused
 	})
 }
 
@@ -242,7 +252,8 @@ func cancelWhen(ctx context.Context, wait, isDone func(context.Context) bool) (c
 
 // SetPauseInterval overrides both poll intervals. Tests call it before Consume.
 func (c *Subscriber) SetPauseInterval(d time.Duration) {
-	c.pause.pauseInterval, c.pause.resumeInterval = d, d
+	c.pause.pauseInterval = d
+	c.pause.resumeInterval = d
 }
 
 // SetMaxAckDelay overrides defaultMaxAckDelay. Tests call it before Consume.

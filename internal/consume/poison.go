@@ -58,7 +58,8 @@ func (s *poisonCandidates) take() (raw amqp.Delivery, settled func(), ok bool) {
 		s.ready = nil
 		return raw, nil, false
 	}
-	least := deliveryCount(slices.MinFunc(s.waiting, func(a, b amqp.Delivery) int { return cmp.Compare(deliveryCount(a), deliveryCount(b)) }))
+	byDeliveryCount := func(a, b amqp.Delivery) int { return cmp.Compare(deliveryCount(a), deliveryCount(b)) }
+	least := deliveryCount(slices.MinFunc(s.waiting, byDeliveryCount))
 	var candidates []int
 	for i := range s.waiting {
 		if deliveryCount(s.waiting[i]) == least {

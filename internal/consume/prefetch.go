@@ -93,7 +93,11 @@ func (s *subscription) getsPermitsSoon(state gate.State) bool {
 // permits. A cancel could make the broker delete a temporary queue. A cancel could also activate a
 // standby consumer, whose handlers would then call the failing service that tripped the breaker.
 func (s *subscription) mustStaySubscribed(state gate.State) bool {
-	return !s.draining && (s.mayAutoDelete || s.singleActive && state.Tripped && !s.oneShot)
+	if s.draining {
+		return false
+	}
+	blocksStandby := s.singleActive && state.Tripped && !s.oneShot
+	return s.mayAutoDelete || blocksStandby
 }
 
 // dispatchAndResubscribe handles messages until dispatchCtx ends or a subscription fails. It
@@ -190,7 +194,9 @@ func (c *Subscriber) acquirePermit(ctx context.Context, s *subscription) (gate.P
 				s.waitedForPermits = 0 // a whole batch of prefetched messages has started
 			}
 			return permit, nil
-		case s.waitedForPermits >= s.maxPermitWait || !s.getsPermitsSoon(state) && !s.mustStaySubscribed(state):
+		case s.waitedForPermits >= s.maxPermitWait:
+			return permit, errResubscribe
+		case !s.getsPermitsSoon(state) && !s.mustStaySubscribed(state):
 			return permit, errResubscribe
 		}
 		began := time.Now()
@@ -233,7 +239,9 @@ func (s *subscription) prefetchUsedUp() bool { return s.runningHandlers.Load() >
 // first, s is not ended and is returned to the caller.
 func (c *Subscriber) endForResubscribe(ctx, dispatchCtx context.Context, s *subscription) (*subscription, error) {
 	s.acks.delay()
-	if state := c.config.Gate.State(); state.PermitInterval > 0 && !state.Tripped && !s.oneShot && !s.prefetchUsedUp() {
+	state := c.config.Gate.State()
+	onlyRateLimited := state.PermitInterval > 0 && !state.Tripped
+	if onlyRateLimited && !s.oneShot && !s.prefetchUsedUp() {
 		limited, cancel := context.WithTimeout(dispatchCtx, s.maxPermitWait)
 		defer cancel()
 		err := c.drain(limited, s)
@@ -287,7 +295,11 @@ func (c *Subscriber) waitToCancel(ctx context.Context, s *subscription, startedB
 		_ = await.Sleep(ctx, quietPeriod) // let deliveries in flight arrive, or the cancel would requeue them
 	}
 	flushed := time.Now()
-	for s.maybeSingleActive && s.runningHandlers.Load() > 0 && c.handlersStarted.Load() == startedBefore && s.contexts.Sending.Err() == nil {
+	for s.maybeSingleActive && s.runningHandlers.Load() > 0 {
+		otherIsActive := c.handlersStarted.Load() != startedBefore
+		if otherIsActive || s.contexts.Sending.Err() != nil {
+			break
+		}
 		time.Sleep(handlerPollInterval)
 		if time.Since(flushed) > c.pause.maxAckDelay || ctx.Err() != nil {
 			flushed = time.Now()
@@ -333,7 +345,10 @@ func (c *Subscriber) putBack(s *subscription) {
 		default:
 			c.inProgress.Add(1)
 			s.unsettled.Go(func() {
-				defer func() { <-copying; c.inProgress.Add(-1) }()
+				defer func() {
+					<-copying
+					c.inProgress.Add(-1)
+				}()
 				c.receive(&raw).MoveToBack(s.contexts)
 			})
 		}
