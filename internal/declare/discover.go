@@ -63,7 +63,8 @@ func (g *guess) discover(ctx context.Context, on *session.Session, queue string,
 			return g.queueInfo(), false
 		}
 		argument, _, got, ok := ParseDifference(reply)
-		if undisclosed = !ok; undisclosed || !g.correct(argument, got, reported) {
+		undisclosed = !ok
+		if undisclosed || !g.correct(argument, got, reported) {
 			break // give up: the consumer also works without knowing the arguments
 		}
 		reply = on.Pipeline(ctx, g.compareRequest(queue))
@@ -79,7 +80,9 @@ func (g *guess) correct(argument, got string, reported map[string]any) bool {
 		g.transient = !g.transient
 	case argument == "auto_delete":
 		g.autoDelete = !g.autoDelete
-	case got == "" || !strings.HasPrefix(argument, "x-") || argument == "x-queue-type" && got == "stream":
+	case got == "" || !strings.HasPrefix(argument, "x-"):
+		return false
+	case argument == "x-queue-type" && got == "stream":
 		return false
 	default:
 		if argument == "x-queue-type" {
@@ -173,7 +176,8 @@ func (e *Examiner) IsForeign() bool {
 // owner's bindings, and the broker would refuse the owner's next declaration.
 func (e *Examiner) Examine(ctx context.Context, on *session.Session, mayCreate bool) (QueueInfo, error) {
 	e.mu.Lock()
-	undisclosed, g := e.undisclosed, guess{arguments: e.arguments}
+	undisclosed := e.undisclosed
+	g := guess{arguments: e.arguments}
 	if e.lastAccepted != nil {
 		g = *e.lastAccepted
 	}
@@ -197,7 +201,9 @@ func (e *Examiner) Examine(ctx context.Context, on *session.Session, mayCreate b
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.foreign, e.undisclosed, e.lastAccepted = true, undisclosed, nil
+	e.foreign = true
+	e.undisclosed = undisclosed
+	e.lastAccepted = nil
 	if info.Arguments != nil {
 		e.lastAccepted = &g
 	} else {
