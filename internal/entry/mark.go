@@ -61,7 +61,8 @@ func (m Mark) Refuses(err error, expected bool) bool {
 
 func (m Mark) check(ctx context.Context, ask func(context.Context, ...session.Request) error, expected bool) (bool, error) {
 	err := ask(ctx, m.Is(expected))
-	if refused, ok := errors.AsType[*amqp.Error](err); ok && (refused.Code == amqp.NotFound || refused.Code == amqp.PreconditionFailed) {
+	refused, ok := errors.AsType[*amqp.Error](err)
+	if ok && (refused.Code == amqp.NotFound || refused.Code == amqp.PreconditionFailed) {
 		return !expected, nil
 	}
 	return expected && err == nil, m.wrapError("look for", err)
@@ -85,7 +86,10 @@ func (m Mark) Set(ctx context.Context, on *session.Session) (err error) {
 
 // Clear removes the mark, if it exists.
 func (m Mark) Clear(ctx context.Context, on *session.Session) error {
-	return m.wrapError("delete", on.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(string(m), false, false) }))
+	err := on.Do(ctx, func(ch *amqp.Channel) error {
+		return ch.ExchangeDelete(string(m), false, false)
+	})
+	return m.wrapError("delete", err)
 }
 
 // Store sets or clears the mark.
