@@ -10,7 +10,8 @@ const (
 	tripThreshold = 5
 	// A tripped breaker lets single messages through as probes. The interval between probes doubles
 	// after each failed probe, within these limits.
-	minProbeInterval, maxProbeInterval = time.Second, 30 * time.Second
+	minProbeInterval = time.Second
+	maxProbeInterval = 30 * time.Second
 	// maxRetryAfter keeps a dependency's wrong Retry-After from stopping a queue for long.
 	maxRetryAfter = time.Hour
 	// A failed probe normally does not count towards its message's attempt limit. Failed probes do
@@ -64,12 +65,15 @@ func (b *breaker) recordFailure(now time.Time, probe bool, id string, wait, free
 		b.failedIDs = append(b.failedIDs, id)
 	}
 	expected := now.Before(b.downUntil) // the dependency has announced that it is still down
-	if until := now.Add(wait); !expected || !known && until.After(b.downUntil) {
+	until := now.Add(wait)
+	extendsOutage := !known && until.After(b.downUntil)
+	if !expected || extendsOutage {
 		b.downUntil = until
 	}
 	switch {
 	case probe:
-		b.runningProbeID, b.probeInterval = 0, min(2*b.probeInterval, maxProbeInterval)
+		b.runningProbeID = 0
+		b.probeInterval = min(2*b.probeInterval, maxProbeInterval)
 		b.lastProbed = [2]string{b.lastProbed[1], id}
 		wait = max(wait, b.probeInterval)
 		sameFewFail := known && len(b.failedIDs) < tripThreshold
@@ -88,7 +92,8 @@ func (b *breaker) recordFailure(now time.Time, probe bool, id string, wait, free
 		}
 	}
 	if next := now.Add(min(wait, maxRetryAfter)); next.After(b.nextProbeAt) {
-		b.nextProbeAt, b.lastErr = next, cause
+		b.nextProbeAt = next
+		b.lastErr = cause
 	}
 	return counts
 }

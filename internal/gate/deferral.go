@@ -7,7 +7,8 @@ import "time"
 
 const (
 	// A consumer may defer deferralBurst messages at once, and then one per deferralInterval.
-	deferralBurst, deferralInterval = 10_000, 4 * time.Millisecond
+	deferralBurst    = 10_000
+	deferralInterval = 4 * time.Millisecond
 	// The messages of a key whose speed is unknown return this far apart, so that deferring them
 	// again uses only half of that rate.
 	unknownInterval = 2 * deferralInterval
@@ -39,7 +40,8 @@ func (l *deferralLimiter) backoff(now time.Time) time.Duration {
 // must be locked.
 func (g *Gate) deferBusy(k *keyState, interval time.Duration, keys int, now time.Time) time.Duration {
 	age, backoff := g.countDeferral(k, now)
-	longest, untilIdle := min(g.longestDeferral(), lookahead(age, backoff)), g.forecast.untilIdle(now)
+	longest := min(g.longestDeferral(), lookahead(age, backoff))
+	untilIdle := g.forecast.untilIdle(now)
 	delay, ok := k.reserve(now, interval, min(longest, untilIdle))
 	if !ok { // the message is scheduled again when it returns
 		delay = min(g.jitter(longest), untilIdle)
@@ -59,10 +61,14 @@ func (g *Gate) deferBusy(k *keyState, interval time.Duration, keys int, now time
 func (g *Gate) deferAtRandom(k *keyState, now time.Time) time.Duration {
 	age, backoff := g.countDeferral(k, now)
 	age = min(age, now.Sub(k.progressAt))
-	spread, longest, untilProbe := max(min(minSpread, age), backoff), g.longestDeferral(), time.Duration(0)
+	spread := max(min(minSpread, age), backoff)
+	longest := g.longestDeferral()
+	var untilProbe time.Duration
 	if b := &k.breaker; b.tripped() {
-		age, untilProbe = now.Sub(b.trippedAt), max(b.nextProbeAt.Sub(now), 0)
-		if spread = max(spread, minSpread, age/4); untilProbe < longest {
+		age = now.Sub(b.trippedAt)
+		spread = max(spread, minSpread, age/4)
+		untilProbe = max(b.nextProbeAt.Sub(now), 0)
+		if untilProbe < longest {
 			longest -= untilProbe
 		}
 	}
@@ -74,7 +80,8 @@ func (g *Gate) deferAtRandom(k *keyState, now time.Time) time.Duration {
 	if !ok {
 		delay = g.jitter(longest)
 	}
-	return k.recordDeferral(now, untilProbe+max(delay, g.jitter(min(spread, longest))))
+	shortest := g.jitter(min(spread, longest))
+	return k.recordDeferral(now, untilProbe+max(delay, shortest))
 }
 
 // countDeferral takes a token from the limiter. It returns for how long the key has had deferred
@@ -97,14 +104,16 @@ func lookahead(age, backoff time.Duration) time.Duration {
 
 // reserve takes the next place in the key's schedule, unless that place is more than limit away.
 func (k *keyState) reserve(from time.Time, interval, limit time.Duration) (delay time.Duration, ok bool) {
-	if delay = max(k.scheduledUntil.Sub(from), 0) + interval; delay <= limit {
+	delay = max(k.scheduledUntil.Sub(from), 0) + interval
+	if delay <= limit {
 		k.scheduledUntil = from.Add(delay)
 	}
 	return delay, delay <= limit
 }
 
 func (k *keyState) recordDeferral(now time.Time, delay time.Duration) time.Duration {
-	k.deferredAt, k.deferredUntil = now, now.Add(max(delay, k.deferredUntil.Sub(now)))
+	k.deferredAt = now
+	k.deferredUntil = now.Add(max(delay, k.deferredUntil.Sub(now)))
 	return delay
 }
 

@@ -38,7 +38,8 @@ func (f *forecast) isEmpty(now time.Time) bool {
 // advance forgets the seconds that are over.
 func (f *forecast) advance(now time.Time) {
 	for len(f.seconds) > 0 && now.Sub(f.start) >= time.Second {
-		f.start, f.seconds = f.start.Add(time.Second), f.seconds[1:]
+		f.start = f.start.Add(time.Second)
+		f.seconds = f.seconds[1:]
 	}
 	if len(f.seconds) == 0 {
 		f.start = now

@@ -63,8 +63,11 @@ type Gate struct {
 // New returns a gate whose first permit is available at once.
 func New(config Config) *Gate {
 	return &Gate{
-		config: config, limiter: newRateLimiter(config.Interval, config.Alone), permitTaken: make(chan struct{}, 1),
-		keys: keyTable{concurrency: config.Concurrency, byName: map[string]*keyState{}}, randomBelow: rand.N[time.Duration],
+		config:      config,
+		limiter:     newRateLimiter(config.Interval, config.Alone),
+		permitTaken: make(chan struct{}, 1),
+		keys:        keyTable{concurrency: config.Concurrency, byName: map[string]*keyState{}},
+		randomBelow: rand.N[time.Duration],
 	}
 }
 
@@ -93,7 +96,12 @@ func (g *Gate) State() State {
 }
 
 func (g *Gate) state(now time.Time) State {
-	s := State{Wait: g.waitTime(now), PermitInterval: g.limiter.permitInterval(), Tripped: g.queue.breaker.tripped(), Changed: g.changedChannel()}
+	s := State{
+		Wait:           g.waitTime(now),
+		PermitInterval: g.limiter.permitInterval(),
+		Tripped:        g.queue.breaker.tripped(),
+		Changed:        g.changedChannel(),
+	}
 	switch {
 	case s.Wait == UnknownWait:
 		g.delayedUntil = now
@@ -178,7 +186,8 @@ func (g *Gate) update(change func(now time.Time)) { g.updateKey(&g.queue, change
 func (g *Gate) updateKey(k *keyState, change func(now time.Time)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	now, before := time.Now(), k.breaker
+	now := time.Now()
+	before := k.breaker
 	change(now)
 	g.keys.refresh(k)
 	g.notifyChanged()
@@ -205,8 +214,16 @@ func (g *Gate) updateKey(k *keyState, change func(now time.Time)) {
 // report runs a callback with g.mu released. If another goroutine is already running a callback,
 // report leaves the new one to that goroutine, so that the callbacks stay in order.
 func (g *Gate) report(key string, b *breaker, callback func(Hold)) {
-	h := Hold{Key: key, Since: b.trippedAt, NextProbe: b.nextProbeAt, Cause: b.cause, LastErr: b.lastErr, Total: g.holds}
-	if g.callbacks = append(g.callbacks, func() { callback(h) }); len(g.callbacks) > 1 {
+	h := Hold{
+		Key:       key,
+		Since:     b.trippedAt,
+		NextProbe: b.nextProbeAt,
+		Cause:     b.cause,
+		LastErr:   b.lastErr,
+		Total:     g.holds,
+	}
+	g.callbacks = append(g.callbacks, func() { callback(h) })
+	if len(g.callbacks) > 1 {
 		return
 	}
 	for len(g.callbacks) > 0 {
@@ -233,17 +250,23 @@ func (g *Gate) setIdleTimer(k *keyState) {
 		k.idleTimer.Stop()
 	}
 	if k.breaker.tripped() {
-		k.idleTimer = time.AfterFunc(idleTimeout/10, func() { g.updateKey(k, func(now time.Time) { g.resetIfIdle(k, now) }) })
+		const checkInterval = idleTimeout / 10
+		k.idleTimer = time.AfterFunc(checkInterval, func() {
+			g.updateKey(k, func(now time.Time) { g.resetIfIdle(k, now) })
+		})
 	}
 }
 
 func (g *Gate) resetIfIdle(k *keyState, now time.Time) {
-	timeout, sinceMessage := keyIdleTimeout, now.Sub(k.deferredAt)
+	timeout := keyIdleTimeout
+	sinceMessage := now.Sub(k.deferredAt)
 	if k == &g.queue {
 		g.limiter.advance(now)
-		timeout, sinceMessage = idleTimeout, now.Sub(g.limiter.lastInDebt)
+		timeout = idleTimeout
+		sinceMessage = now.Sub(g.limiter.lastInDebt)
 	}
-	if k.breaker.waitTime(now) == 0 && min(now.Sub(k.breaker.nextProbeAt), sinceMessage) >= timeout {
+	idleFor := min(now.Sub(k.breaker.nextProbeAt), sinceMessage)
+	if k.breaker.waitTime(now) == 0 && idleFor >= timeout {
 		// The next failure trips the breaker again, because the outage may go on.
 		k.breaker = breaker{failures: tripThreshold, resetReason: "no message to probe with"}
 	}

@@ -51,28 +51,37 @@ func (k *keyState) stalled(now time.Time) bool {
 }
 
 func (k *keyState) recordCall(now time.Time, took time.Duration, hung bool) {
-	if k.hung = hung; hung {
+	k.hung = hung
+	if hung {
 		*k.served++ // only a second, or the key's probes would wait for minutes
 		return
 	}
 	*k.served += took.Seconds()
 	if k.callTime > 0 { // the average rises slowly, because a slow spell is often short
-		took = k.callTime + min(took-k.callTime, max(k.callTime, stallMargin))/8
+		const smoothing = 8
+		maxExcess := max(k.callTime, stallMargin)
+		took = k.callTime + min(took-k.callTime, maxExcess)/smoothing
 	}
-	k.callTime, k.progressAt = max(took, 1), now
+	k.callTime = max(took, 1)
+	k.progressAt = now
 }
 
 // A usage counts running handlers. Heavy keys are busy or run several, and include failing keys.
 type usage struct{ all, heavy, failing, hung int }
 
 func (u usage) plus(v usage, sign int) usage {
-	return usage{u.all + sign*v.all, u.heavy + sign*v.heavy, u.failing + sign*v.failing, u.hung + sign*v.hung}
+	return usage{
+		all:     u.all + sign*v.all,
+		heavy:   u.heavy + sign*v.heavy,
+		failing: u.failing + sign*v.failing,
+		hung:    u.hung + sign*v.hung,
+	}
 }
 
 func (k *keyState) usage() usage {
 	switch n := k.running; {
 	case k.hung:
-		return usage{n, n, n, n}
+		return usage{all: n, heavy: n, failing: n, hung: n}
 	case k.failing():
 		return usage{all: n, heavy: n, failing: n}
 	case k.busy || n > 1:
@@ -102,7 +111,9 @@ func (t *keyTable) share() int { return max(t.concurrency*9/10, 1) }
 func (t *keyTable) mayStart(k *keyState, crowded bool, now time.Time) bool {
 	half := max(t.concurrency/2, 1)
 	switch {
-	case t.free() == 0, k.breaker.waitTime(now) > 0, k.failing() && t.usage.failing >= half:
+	case t.free() == 0, k.breaker.waitTime(now) > 0:
+		return false
+	case k.failing() && t.usage.failing >= half:
 		return false
 	case k.hung && t.usage.hung >= max(half-1, 1): // leave one handler for keys that fail quickly
 		return false
@@ -122,7 +133,9 @@ func (t *keyTable) start(k *keyState, now time.Time) {
 		k.progressAt = now
 	}
 	k.running++
-	*k.served, t.clock = max(*k.served, t.clock), max(t.clock, *k.served-maxCredit)
+	served := *k.served
+	*k.served = max(served, t.clock)
+	t.clock = max(t.clock, served-maxCredit)
 }
 
 // refresh must follow each change of a key. It updates t.usage, and forgets keys that are idle.
@@ -130,7 +143,9 @@ func (t *keyTable) refresh(k *keyState) {
 	if t.byName[k.name] != k {
 		return
 	}
-	t.usage, k.counted = t.usage.plus(k.counted, -1).plus(k.usage(), 1), k.usage()
+	t.usage = t.usage.plus(k.counted, -1)
+	k.counted = k.usage()
+	t.usage = t.usage.plus(k.counted, 1)
 	if k.idle != nil {
 		t.idle.Remove(k.idle) // does nothing if the key has already left the list
 	}

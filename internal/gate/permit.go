@@ -79,7 +79,8 @@ func (p Permit) ReportAvailable() {
 	}
 	g.updateKey(p.key, func(now time.Time) {
 		if p.isRunningProbe() {
-			p.key.breaker, p.key.availableAt = breaker{resetReason: "a probe found the dependency available"}, now
+			p.key.breaker = breaker{resetReason: "a probe found the dependency available"}
+			p.key.availableAt = now
 		}
 	})
 }
@@ -88,7 +89,8 @@ func (p Permit) ReportAvailable() {
 // result is true if the failure counts towards the attempt limit of the message with this id,
 // unless Spare makes it free.
 func (p Permit) ReportUnavailable(id string, wait time.Duration, cause error) (counts bool) {
-	g, freePeriod := p.gate, freeAttemptsPeriod
+	g := p.gate
+	freePeriod := freeAttemptsPeriod
 	if p.hasKey() {
 		freePeriod = keyFreeAttemptsPeriod
 	}

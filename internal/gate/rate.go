@@ -34,7 +34,9 @@ type rateLimiter struct {
 func newRateLimiter(interval time.Duration, alone bool) rateLimiter {
 	r := rateLimiter{interval: interval, alone: alone, consumers: 1}
 	if !alone {
-		r.slack, r.interval = timerSlack, interval+min(interval/(rateWindow/timerSlack), UnknownWait-interval)
+		r.slack = timerSlack
+		extra := interval / (rateWindow / timerSlack)
+		r.interval += min(extra, UnknownWait-interval)
 	}
 	return r
 }
@@ -77,7 +79,8 @@ func (r *rateLimiter) permitInterval() time.Duration {
 // charge adds the debt for one permit. Call waitTime(now) first, to bring the debt up to date.
 func (r *rateLimiter) charge(now time.Time) {
 	if r.interval > 0 {
-		r.debt, r.lastInDebt = r.debt+r.interval, now
+		r.debt += r.interval
+		r.lastInDebt = now
 	}
 }
 
@@ -91,7 +94,9 @@ func (r *rateLimiter) refund(now time.Time) {
 func (g *Gate) SetShare(consumers int, from, until time.Time) {
 	g.update(func(now time.Time) {
 		g.limiter.advance(now)
-		g.limiter.consumers, g.limiter.shareFrom, g.limiter.shareUntil = time.Duration(max(consumers, 1)), from, until
+		g.limiter.consumers = time.Duration(max(consumers, 1))
+		g.limiter.shareFrom = from
+		g.limiter.shareUntil = until
 	})
 }
 

@@ -14,9 +14,11 @@ import (
 // dropped.
 
 const (
-	// A key is busy if it is failing or stalled, uses the ladder, or has more than maxLightWork behind
-	// its next message. Until the key's first call has ended, a message counts as assumedCallTime.
-	maxLightWork, assumedCallTime = time.Second, 100 * time.Millisecond
+	// A key is busy if it is failing or stalled, uses the ladder, or has more than maxLightWork
+	// behind its next message.
+	maxLightWork = time.Second
+	// Until a key's first call has ended, a message counts as assumedCallTime.
+	assumedCallTime = 100 * time.Millisecond
 
 	fastInterval    = time.Millisecond      // deferring is no faster than starting a message this often
 	recheckInterval = 20 * time.Millisecond // how often a Scheduler over capacity looks for a stalled key
@@ -73,10 +75,13 @@ func NewScheduler[T any](g *Gate, capacity int) *Scheduler[T] {
 func (s *Scheduler[T]) Add(key string, deferredUntil time.Time, message T) {
 	i := slices.IndexFunc(s.queues, func(q *keyQueue[T]) bool { return q.key.name == key })
 	if i < 0 {
-		served := &s.gate.keys.served[crc32.ChecksumIEEE([]byte(key))%uint32(len(s.gate.keys.served))]
-		i, s.queues = len(s.queues), append(s.queues, &keyQueue[T]{key: &keyState{name: key, served: served}})
+		hash := crc32.ChecksumIEEE([]byte(key))
+		served := &s.gate.keys.served[hash%uint32(len(s.gate.keys.served))]
+		i = len(s.queues)
+		s.queues = append(s.queues, &keyQueue[T]{key: &keyState{name: key, served: served}})
 	}
-	s.queues[i].messages = append(s.queues[i].messages, &waiting[T]{message, time.Now(), deferredUntil})
+	w := &waiting[T]{message: message, since: time.Now(), deferredUntil: deferredUntil}
+	s.queues[i].messages = append(s.queues[i].messages, w)
 	s.length++
 }
 
@@ -90,7 +95,8 @@ func (s *Scheduler[T]) TakeAll() (messages []T) {
 			messages = append(messages, w.message)
 		}
 	}
-	s.queues, s.length = nil, 0
+	s.queues = nil
+	s.length = 0
 	return messages
 }
 
@@ -129,11 +135,14 @@ func (s *Scheduler[T]) Next(maxWait time.Duration) Step[T] {
 	}
 	q, i, wait := s.nextToDefer(now, maxWait)
 	if limited := g.deferrals.waitTime(now); limited > 0 {
-		q, wait, g.delayedUntil = nil, limited, now
+		q = nil
+		wait = limited
+		g.delayedUntil = now
 	}
 	switch lead := s.fastUntil.Sub(now); {
 	case q != nil:
-		q.key.mayYield, q.deferred = true, true
+		q.key.mayYield = true
+		q.deferred = true
 		delay := s.chooseDeferral(q.key, now)
 		return Step[T]{Action: Defer, Message: s.remove(q, i), Wait: delay}
 	case g.keys.free() == 0 && lead > 0: // looking ahead would only slow the handlers down
@@ -167,16 +176,26 @@ func (s *Scheduler[T]) Start(permit Permit) (message T, _ Permit) {
 
 // survey gives each queue the gate's state of its key, and finds the busy keys. It returns the time.
 func (s *Scheduler[T]) survey() time.Time {
-	now, ordinary := time.Now(), 0
+	now := time.Now()
+	ordinary := 0
 	for _, q := range s.queues {
 		k := cmp.Or(s.gate.keys.byName[q.key.name], q.key)
-		if q.key = k; !k.failing() && !q.usesLadder(now) {
+		q.key = k
+		if !k.failing() && !q.usesLadder(now) {
 			ordinary++
 		}
-		work := time.Duration(len(q.messages)-1) * cmp.Or(k.callTime, assumedCallTime)
-		k.busy = k.failing() || !s.crowded && (work > maxLightWork || k.stalled(now) || q.usesLadder(now))
+		switch {
+		case k.failing():
+			k.busy = true
+		case s.crowded:
+			k.busy = false
+		default:
+			work := time.Duration(len(q.messages)-1) * cmp.Or(k.callTime, assumedCallTime)
+			k.busy = work > maxLightWork || k.stalled(now) || q.usesLadder(now)
+		}
 	}
-	s.crowded = ordinary > s.crowd || s.crowded && ordinary > s.crowd*crowdEnds/crowdBegins
+	stillCrowded := s.crowded && ordinary > s.crowd*crowdEnds/crowdBegins
+	s.crowded = ordinary > s.crowd || stillCrowded
 	return now
 }
 
@@ -190,7 +209,10 @@ func (s *Scheduler[T]) nextToStart(now time.Time) (next *keyQueue[T]) {
 		if q.key.breaker.tripped() && s.gate.deferrals.waitTime(now) > 0 {
 			continue // a failed probe is deferred, so the probes of very many keys need the limit too
 		}
-		if s.gate.keys.mayStart(q.key, s.crowded, now) && (next == nil || slices.Compare(s.rank(q, now), s.rank(next, now)) < 0) {
+		if !s.gate.keys.mayStart(q.key, s.crowded, now) {
+			continue
+		}
+		if next == nil || slices.Compare(s.rank(q, now), s.rank(next, now)) < 0 {
 			next = q
 		}
 	}
@@ -199,7 +221,8 @@ func (s *Scheduler[T]) nextToStart(now time.Time) (next *keyQueue[T]) {
 
 // rank returns a queue's place in the line for the next handler, as numbers to compare in turn.
 func (s *Scheduler[T]) rank(q *keyQueue[T], now time.Time) []float64 {
-	k, waited := q.key, now.Sub(q.messages[0].since).Seconds()
+	k := q.key
+	waited := now.Sub(q.messages[0].since).Seconds()
 	switch {
 	case s.crowded && !k.failing(): // a crowd keeps its order, behind keys that are deferred if they wait
 		return []float64{math.Inf(1), -waited}
@@ -211,7 +234,8 @@ func (s *Scheduler[T]) rank(q *keyQueue[T], now time.Time) []float64 {
 
 // nextToDefer returns a queue and the index of a message in it, or nil and a positive time to wait.
 func (s *Scheduler[T]) nextToDefer(now time.Time, maxWait time.Duration) (longest *keyQueue[T], index int, wait time.Duration) {
-	if wait = maxWait; s.length > s.capacity && !s.crowded {
+	wait = maxWait
+	if s.length > s.capacity && !s.crowded {
 		wait = min(wait, recheckInterval)
 		if s.fastUntil.After(now) { // otherwise each step could follow a start, and none would defer
 			wait = min(wait, s.fastUntil.Sub(now))
@@ -225,8 +249,10 @@ func (s *Scheduler[T]) nextToDefer(now time.Time, maxWait time.Duration) (longes
 		if wait <= 0 || q.key.breaker.nextProbeAt.After(now) {
 			return q, 0, 0
 		}
-		if s.length > s.capacity && (longest == nil || len(q.messages) > index+1) && s.mustShrink(q, now) {
-			longest, index = q, len(q.messages)-1
+		isLonger := longest == nil || len(q.messages) > index+1
+		if s.length > s.capacity && isLonger && s.mustShrink(q, now) {
+			longest = q
+			index = len(q.messages) - 1
 		}
 	}
 	return longest, index, wait
@@ -235,15 +261,25 @@ func (s *Scheduler[T]) nextToDefer(now time.Time, maxWait time.Duration) (longes
 // mustShrink reports whether a scheduler that is over capacity should defer the last message of q.
 func (s *Scheduler[T]) mustShrink(q *keyQueue[T], now time.Time) bool {
 	switch {
-	case len(q.messages) == 1 && s.gate.keys.free() == 0, !q.key.failing() && (s.crowded || s.fastUntil.After(now)):
+	case len(q.messages) == 1 && s.gate.keys.free() == 0:
 		return false
-	case !q.key.failing() && !q.usesLadder(now): // the keys may still turn out to be a crowd
+	case q.key.failing():
+		return true
+	case s.crowded || s.fastUntil.After(now):
+		return false
+	case !q.usesLadder(now): // the keys may still turn out to be a crowd
 		return s.length > 2*s.capacity*nearlyFull/100
 	}
 	// A message that has returned stays if it can start on time. The ladder returns the messages of
 	// a whole unit together, and the key would idle without them.
 	wait := time.Duration(len(q.messages)) * s.interval(q.key, now)
-	return wait == 0 || q.key.failing() || now.Add(wait).Sub(q.messages[len(q.messages)-1].deferredUntil) > s.gate.config.Unit+time.Second/2
+	if wait == 0 {
+		return true
+	}
+	const margin = time.Second / 2
+	last := q.messages[len(q.messages)-1]
+	lateness := now.Add(wait).Sub(last.deferredUntil)
+	return lateness > s.gate.config.Unit+margin
 }
 
 func (s *Scheduler[T]) chooseDeferral(k *keyState, now time.Time) time.Duration {
@@ -259,7 +295,9 @@ func (s *Scheduler[T]) interval(k *keyState, now time.Time) time.Duration {
 	if k.callTime == 0 || k.stalled(now) || k.hung || k.breaker.tripped() {
 		return 0
 	}
-	return max(k.callTime*time.Duration((len(s.queues)+1)/2)/time.Duration(s.gate.keys.concurrency), fastInterval)
+	halfOfKeys := time.Duration((len(s.queues) + 1) / 2)
+	handlers := time.Duration(s.gate.keys.concurrency)
+	return max(k.callTime*halfOfKeys/handlers, fastInterval)
 }
 
 // remove removes a message of q, and stores the changes to its key in the gate.
@@ -267,7 +305,9 @@ func (s *Scheduler[T]) remove(q *keyQueue[T], i int) T {
 	s.gate.keys.byName[q.key.name] = q.key
 	s.gate.keys.refresh(q.key)
 	message := q.messages[i].message
-	if q.messages, s.length = slices.Delete(q.messages, i, i+1), s.length-1; len(q.messages) == 0 {
+	q.messages = slices.Delete(q.messages, i, i+1)
+	s.length--
+	if len(q.messages) == 0 {
 		s.queues = slices.DeleteFunc(s.queues, func(other *keyQueue[T]) bool { return other == q })
 	}
 	return message
