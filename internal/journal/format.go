@@ -119,7 +119,10 @@ type Note struct {
 }
 
 // SetKey sets the customer key of a note about a message.
-func (n *Note) SetKey(key string) { n.Key, n.EmptyKey = key, key == "" }
+func (n *Note) SetKey(key string) {
+	n.Key = key
+	n.EmptyKey = key == ""
+}
 
 // MaxText is the maximum length in bytes of each string in a note.
 const MaxText = 1 << 10
@@ -151,8 +154,10 @@ type Batch struct {
 func (b *Batch) Decode(offset int64, body []byte) {
 	*b = Batch{Offset: offset, Notes: b.Notes[:0]}
 	first, rest, _ := bytes.Cut(body, []byte("\n"))
-	if len(body) > maxBodyBytes || json.Unmarshal(first, &b.Header) != nil || b.Header.Version != Version || !b.Header.valid() {
-		b.Header, b.Skipped = Header{}, 1
+	parsed := len(body) <= maxBodyBytes && json.Unmarshal(first, &b.Header) == nil
+	if !parsed || b.Header.Version != Version || !b.Header.valid() {
+		b.Header = Header{}
+		b.Skipped = 1
 		return
 	}
 	for text := range strings.Lines(string(rest)) {
@@ -173,7 +178,11 @@ func (n *Note) decode(line string) bool {
 }
 
 func (h *Header) valid() bool {
-	return isValidTime(h.Time) && h.Slack >= 0 && h.Slack <= 1 && h.Dropped >= 0 && int64(h.Dropped) <= 1<<40 && len(h.Writer)+len(h.Program) <= 2*MaxText
+	const maxDropped = 1 << 40
+	validSlack := h.Slack >= 0 && h.Slack <= 1
+	validDropped := h.Dropped >= 0 && int64(h.Dropped) <= maxDropped
+	validNames := len(h.Writer)+len(h.Program) <= 2*MaxText
+	return isValidTime(h.Time) && validSlack && validDropped && validNames
 }
 
 func (n *Note) valid() bool {
@@ -228,11 +237,17 @@ func decodeFast(line string, n *Note) bool {
 	s := scanner{rest: line, ok: strings.HasPrefix(line, `{"kind":`) && utf8.ValidString(line)}
 	n.Kind = Kind(s.readString(`{"kind":`))
 	n.Time = s.readInt(`,"time":`)
-	n.Queue, n.Destination, n.ID = s.readString(`,"queue":`), s.readString(`,"destination":`), s.readString(`,"id":`)
+	n.Queue = s.readString(`,"queue":`)
+	n.Destination = s.readString(`,"destination":`)
+	n.ID = s.readString(`,"id":`)
 	attempt := s.readInt(`,"attempt":`)
-	n.Attempt, n.Reason = int(attempt), s.readString(`,"reason":`)
-	n.Due, n.Next, n.Again = s.readInt(`,"due":`), s.readInt(`,"next":`), s.skip(`,"again":true`)
-	n.Key, n.EmptyKey = s.readString(`,"key":`), s.skip(`,"empty_key":true`)
+	n.Attempt = int(attempt)
+	n.Reason = s.readString(`,"reason":`)
+	n.Due = s.readInt(`,"due":`)
+	n.Next = s.readInt(`,"next":`)
+	n.Again = s.skip(`,"again":true`)
+	n.Key = s.readString(`,"key":`)
+	n.EmptyKey = s.skip(`,"empty_key":true`)
 	return s.ok && s.rest == "}\n" && int64(n.Attempt) == attempt
 }
 
@@ -274,7 +289,8 @@ func (s *scanner) readString(name string) string {
 			i++
 		case '"':
 			quoted := s.rest[:i+1]
-			if s.rest = s.rest[i+1:]; escaped {
+			s.rest = s.rest[i+1:]
+			if escaped {
 				return s.unquote(quoted)
 			}
 			return quoted[1:i]

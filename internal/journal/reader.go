@@ -109,13 +109,15 @@ func (r *Reader) Read(ctx context.Context, span Span, f func(offset int64, body 
 	}
 	timeout := time.NewTimer(r.Timeout)
 	defer timeout.Stop()
-	for count, offset := 1, int64(-1); offset < span.Last; count++ {
+	const ackEvery = prefetch / 4
+	offset := int64(-1)
+	for count := 1; offset < span.Last; count++ {
 		timeout.Reset(r.Timeout)
 		d, err := r.next(ctx, deliveries, timeout.C)
 		if err != nil {
 			return err
 		}
-		if count%(prefetch/4) == 0 && d.Ack(true) != nil {
+		if count%ackEvery == 0 && d.Ack(true) != nil {
 			return r.dropSession()
 		}
 		offset = offsetOf(&d)

@@ -19,7 +19,8 @@ const (
 	batchDelay = 200 * time.Millisecond
 	// Batches that are not full are rate-limited, because many small batches are slow to read.
 	// After a burst of partialBatchBurst, a writer sends one per partialBatchInterval.
-	partialBatchBurst, partialBatchInterval = 25, 5 * time.Second
+	partialBatchBurst    = 25
+	partialBatchInterval = 5 * time.Second
 	// idleTimeout is how long an unused connection stays open.
 	idleTimeout = time.Minute
 	// maxReconnectDelay limits the delay before a retry while the broker cannot be reached.
@@ -90,8 +91,12 @@ func NewWriter(config WriterConfig) *Writer {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &Writer{
-		config: config, wake: make(chan struct{}, 1), closing: make(chan struct{}), done: make(chan struct{}), cancel: cancel,
-		header: Header{Version: Version, Writer: rand.Text()[:16], Program: Truncate(program), Slack: config.Slack},
+		config:  config,
+		wake:    make(chan struct{}, 1),
+		closing: make(chan struct{}),
+		done:    make(chan struct{}),
+		cancel:  cancel,
+		header:  Header{Version: Version, Writer: rand.Text()[:16], Program: Truncate(program), Slack: config.Slack},
 	}
 	go w.run(ctx)
 	return w
@@ -139,7 +144,8 @@ func (w *Writer) run(ctx context.Context) {
 	defer w.config.Transport.Close(ctx)
 	var batch encodedBatch
 	for sendEmpty := w.config.SendEmptyAtStart; sendEmpty || w.awaitBatch(ctx); sendEmpty = false {
-		if batch = w.buffer.take(); !w.sendWithRetry(ctx, batch) {
+		batch = w.buffer.take()
+		if !w.sendWithRetry(ctx, batch) {
 			break
 		}
 		batch = encodedBatch{}
@@ -184,18 +190,23 @@ func (w *Writer) sendWithRetry(ctx context.Context, batch encodedBatch) bool {
 	w.header.Time = time.Now().UnixMilli()
 	body := append(encodeLine(&w.header), batch.text...)
 	w.header.Dropped = 0
-	for failures, pause, last := 0, backoff.Initial, false; ; pause = backoff.Next(pause) {
+	failures := 0
+	finalAttempt := false
+	for pause := backoff.Initial; ; pause = backoff.Next(pause) {
 		w.setSending(true)
 		err := w.config.Transport.Send(ctx, body)
-		if err != nil && (last || ctx.Err() != nil) {
+		if err != nil && (finalAttempt || ctx.Err() != nil) {
 			return false
 		}
 		// Report a problem only at the second failure, and later report the recovery. A single
 		// failure is normal after a broker restart, or while another client declares the stream.
-		if err == nil && failures > 1 || err != nil && failures == 1 {
+		secondFailure := err != nil && failures == 1
+		recovered := err == nil && failures > 1
+		if secondFailure || recovered {
 			w.config.OnHealthChange(err)
 		}
-		w.lastErr, failures = err, failures+1
+		w.lastErr = err
+		failures++
 		// A lost connection does not mean that the stream is broken, so this wait does not count
 		// towards CloseTimeout. Retry soon, because consumers also reconnect within seconds.
 		disconnected := errors.Is(err, session.ErrNotConnected)
@@ -210,9 +221,10 @@ func (w *Writer) sendWithRetry(ctx context.Context, batch encodedBatch) bool {
 		case <-time.After(pause):
 			w.countDropped()
 		case <-w.closing:
-			if last = disconnected; !last {
+			if !disconnected {
 				return false
 			}
+			finalAttempt = true
 		}
 	}
 }
@@ -268,14 +280,16 @@ type encodedBatch struct {
 func (b *buffer) add(note []byte) (began bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if began = len(b.batches) == 0 || len(b.batches[len(b.batches)-1].text) >= fullBatchBytes; began {
+	began = len(b.batches) == 0 || len(b.batches[len(b.batches)-1].text) >= fullBatchBytes
+	if began {
 		b.batches = append(b.batches, encodedBatch{})
 	}
 	if len(b.batches) > maxBatches {
 		b.dropped += b.popLocked().count
 	}
 	last := &b.batches[len(b.batches)-1]
-	last.text, last.count = append(last.text, note...), last.count+1
+	last.text = append(last.text, note...)
+	last.count++
 	return began
 }
 
@@ -297,7 +311,8 @@ func (b *buffer) take() encodedBatch {
 
 func (b *buffer) popLocked() encodedBatch {
 	oldest := b.batches[0]
-	b.batches[0], b.batches = encodedBatch{}, b.batches[1:]
+	b.batches[0] = encodedBatch{}
+	b.batches = b.batches[1:]
 	return oldest
 }
 
