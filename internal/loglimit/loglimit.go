@@ -8,7 +8,10 @@ import (
 	"time"
 )
 
-const firstLines, interval = 5, time.Minute
+const (
+	firstLines = 5
+	interval   = time.Minute
+)
 
 // Logger wraps a logger, and limits the lines that have one of the given messages. The first five
 // lines of a message pass. After that, only the latest line of each minute is logged, and its
