@@ -83,13 +83,22 @@ func New(config Config) (*Client, error) {
 	if u.Scheme == "http" && config.TLS != nil {
 		return nil, errors.New("management URL: begins with http, which is plain text, but certificates are configured: use https, or name the certificates only in the amqps URL (?cacertfile=ca.pem)")
 	}
-	c := &Client{timeout: config.Timeout, user: u.User.Username(), accept: config.Accept, acceptLock: make(chan struct{}, 1), lastTimeout: new(atomic.Pointer[cachedTimeout])}
+	c := &Client{
+		timeout:     config.Timeout,
+		user:        u.User.Username(),
+		accept:      config.Accept,
+		acceptLock:  make(chan struct{}, 1),
+		lastTimeout: new(atomic.Pointer[cachedTimeout]),
+	}
 	c.password, _ = u.User.Password()
 	if c.timeout == 0 {
 		c.timeout = 10 * time.Second
 	}
-	u.User, u.RawQuery, u.Fragment = nil, "", ""
-	c.baseURL, c.redactURL = strings.TrimSuffix(u.String(), "/"), redact.Ambiguous(config.URL)
+	u.User = nil
+	u.RawQuery = ""
+	u.Fragment = ""
+	c.baseURL = strings.TrimSuffix(u.String(), "/")
+	c.redactURL = redact.Ambiguous(config.URL)
 	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:forcetypeassert // net/http defines it so
 	transport.MaxIdleConnsPerHost = maxConnections
 	transport.MaxConnsPerHost = maxConnections
@@ -192,7 +201,16 @@ func (c *Client) ensureAccepted(ctx context.Context) error {
 	if c.accepted.Load() {
 		return nil
 	}
-	err := c.accept(ctx, &Client{baseURL: c.baseURL, redactURL: c.redactURL, user: c.user, password: c.password, timeout: c.timeout, http: c.http, lastTimeout: c.lastTimeout})
+	unchecked := &Client{
+		baseURL:     c.baseURL,
+		redactURL:   c.redactURL,
+		user:        c.user,
+		password:    c.password,
+		timeout:     c.timeout,
+		http:        c.http,
+		lastTimeout: c.lastTimeout,
+	}
+	err := c.accept(ctx, unchecked)
 	c.accepted.Store(err == nil)
 	return err
 }
@@ -238,7 +256,14 @@ func (c *Client) request(ctx context.Context, method, path, needs string, payloa
 		return nil, err
 	}
 	if response.StatusCode/100 != 2 {
-		e := &StatusError{Method: method, Path: path, Status: response.StatusCode, Reason: parseReason(text), Needs: needs, body: text}
+		e := &StatusError{
+			Method: method,
+			Path:   path,
+			Status: response.StatusCode,
+			Reason: parseReason(text),
+			Needs:  needs,
+			body:   text,
+		}
 		if to, err := response.Location(); err == nil {
 			e.Reason = "it redirects to " + to.Scheme + "://" + to.Host + ", but the client follows no redirects"
 		}

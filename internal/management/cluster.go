@@ -101,10 +101,14 @@ type Alarm struct {
 // Alarms lists the alarms of the cluster. The list is up to date, even if statistics are off.
 func (c *Client) Alarms(ctx context.Context) ([]Alarm, error) {
 	err := c.do(ctx, http.MethodGet, "/api/health/checks/alarms", needsManagement, nil, nil)
+	failed, ok := errors.AsType[*StatusError](err)
+	if !ok {
+		return nil, err
+	}
 	var answer struct {
 		Alarms []Alarm `json:"alarms"`
 	}
-	if failed, ok := errors.AsType[*StatusError](err); ok && json.Unmarshal(failed.body, &answer) == nil && len(answer.Alarms) > 0 {
+	if json.Unmarshal(failed.body, &answer) == nil && len(answer.Alarms) > 0 {
 		return answer.Alarms, nil
 	}
 	return nil, err

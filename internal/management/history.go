@@ -58,7 +58,13 @@ func (c *Client) History(ctx context.Context, vhost, queue string, age, step tim
 	samples := make([]Sample, len(h.PastMessages.Samples))
 	for i, length := range h.PastMessages.Samples {
 		at := length.Timestamp
-		samples[i] = Sample{at, length.Sample, h.PastReady.at(at), h.PastUnacknowledged.at(at), h.PastReductions.at(at)}
+		samples[i] = Sample{
+			At:             at,
+			Messages:       length.Sample,
+			Ready:          h.PastReady.at(at),
+			Unacknowledged: h.PastUnacknowledged.at(at),
+			Reductions:     h.PastReductions.at(at),
+		}
 	}
 	return h.Queue, samples, err
 }
@@ -110,7 +116,8 @@ func (c *Client) Courses(ctx context.Context, vhost, pattern string, age, step t
 			all[i].Messages = append(all[i].Messages, Point{s.Timestamp, s.Sample})
 		}
 		for _, s := range slices.Backward(q.Stats.Acknowledged.Samples) {
-			all[i].Settled = append(all[i].Settled, Point{s.Timestamp, s.Sample + q.Stats.AutoAcked.at(s.Timestamp) + q.Stats.Fetched.at(s.Timestamp)})
+			settled := s.Sample + q.Stats.AutoAcked.at(s.Timestamp) + q.Stats.Fetched.at(s.Timestamp)
+			all[i].Settled = append(all[i].Settled, Point{s.Timestamp, settled})
 		}
 	}
 	return all, err

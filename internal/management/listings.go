@@ -80,7 +80,8 @@ func listMatching[T interface{ name() string }](ctx context.Context, c *Client, 
 		if err != nil {
 			return nil, err
 		}
-		all, pages = append(all, p.Items...), p.Count
+		all = append(all, p.Items...)
+		pages = p.Count
 	}
 	if pages > maxPages {
 		all, err = get[[]T](ctx, c, path, needsManagement)
