@@ -39,10 +39,12 @@ func IsBound(destination string, report *ops.Report) bool {
 			return true
 		case isPattern(d):
 			return pattern.Matches(d.Key, strings.Repeat("0.", len(report.Levels))+destination)
+		case destination == d.Destination:
+			return true
 		}
 		// Ladders in the formats of other libraries bind with keys such as "#.billing", which also
 		// match "sales.billing".
-		return destination == d.Destination || strings.HasPrefix(d.Key, "#.") && strings.HasSuffix(destination, "."+d.Destination)
+		return strings.HasPrefix(d.Key, "#.") && strings.HasSuffix(destination, "."+d.Destination)
 	})
 }
 

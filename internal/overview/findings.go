@@ -12,12 +12,13 @@ import (
 // queue's name, the number of queues replaces that name.
 func MergeFindings(findings []ops.Finding) (merged []ops.Finding) {
 	const maxRepeats = 3 // so few queues are still shown by name
-	counts, shown := map[string]int{}, map[string]bool{}
+	counts := map[string]int{}
 	for _, f := range findings {
 		if f.Code == ops.MemberDown {
 			counts[strings.TrimPrefix(f.Problem, f.Object)]++
 		}
 	}
+	shown := map[string]bool{}
 	for _, f := range findings {
 		problem, namesObject := strings.CutPrefix(f.Problem, f.Object)
 		if shown[problem] {

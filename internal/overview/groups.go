@@ -23,8 +23,10 @@ const (
 	MaxGroupedMessages = 10_000
 	maxGroupedBytes    = 256 << 20
 	// MaxGroups limits memory use if every message of a queue has a different reason.
-	MaxGroups     = 10_000
-	maxLabelBytes = 300
+	MaxGroups = 10_000
+
+	maxLabelBytes  = 300
+	maxReasonBytes = 1 << 10
 )
 
 // A Message has the facts by which a failed or parked message is grouped.
@@ -41,21 +43,26 @@ type Message struct {
 
 // FailedMessage describes a message of a failed queue.
 func FailedMessage(d *ladder.Delivery) Message {
-	m := Message{Attempts: d.Attempt, Size: len(d.Body), First: table.Timestamp(d.Timestamp), Last: table.Timestamp(d.Timestamp)}
+	sent := table.Timestamp(d.Timestamp)
+	m := Message{Attempts: d.Attempt, Size: len(d.Body), First: sent, Last: sent}
 	if d.Failure != nil {
-		m.Reason, m.First, m.Last = humanize.Shorten(d.Failure.Reason, 1<<10), d.Failure.First, d.Failure.Last
+		m.Reason = humanize.Shorten(d.Failure.Reason, maxReasonBytes)
+		m.First, m.Last = d.Failure.First, d.Failure.Last
 		if d.Failure.HasKey {
 			m.keys = []string{humanize.Shorten(d.Failure.Key, maxLabelBytes)}
 		}
 	}
 	if death, died := cause.LastDeath(d); died {
-		if m.Last = death.Time; d.Failure == nil {
+		m.Last = death.Time
+		if d.Failure == nil {
 			m.First = death.Time
 		}
 	}
 	general, words := cause.Of(m.Reason)
 	label, hosts := cause.WithoutHosts(general)
-	m.Label, m.hosts, m.words = cmp.Or(label, "no reason recorded: RabbitMQ moved them here itself"), hosts, words
+	m.Label = cmp.Or(label, "no reason recorded: RabbitMQ moved them here itself")
+	m.hosts = hosts
+	m.words = words
 	return m
 }
 
@@ -64,7 +71,12 @@ const exchangeLabel = "exchange "
 
 // ParkedMessage describes a message of a parking queue.
 func ParkedMessage(p ops.Parked) Message {
-	m := Message{Label: cmp.Or(p.Destination, "(no destination)"), Size: len(p.Message.Body), First: p.NotBefore, Last: p.NotBefore}
+	m := Message{
+		Label: cmp.Or(p.Destination, "(no destination)"),
+		Size:  len(p.Message.Body),
+		First: p.NotBefore,
+		Last:  p.NotBefore,
+	}
 	if p.ToExchange != "" {
 		m.Label = exchangeLabel + p.ToExchange
 	}
@@ -108,7 +120,8 @@ func (all GroupSet) Add(m Message) {
 	}
 	g.Messages++
 	g.common = cause.Common(g.common, m.Reason)
-	g.Attempts, g.First = max(g.Attempts, m.Attempts), earlier(g.First, m.First)
+	g.Attempts = max(g.Attempts, m.Attempts)
+	g.First = earlier(g.First, m.First)
 	if m.Last.After(g.Last) {
 		g.Last = m.Last
 	}
@@ -120,11 +133,16 @@ func (all GroupSet) Add(m Message) {
 // Sorted returns the groups with their Values, the largest first.
 func (all GroupSet) Sorted() (sorted []Group) {
 	for _, g := range all {
-		g.Label, g.Values = cmp.Or(g.common, g.Label), mostFrequent(g.hosts, g.words, g.Messages)
+		g.Label = cmp.Or(g.common, g.Label)
+		g.Values = mostFrequent(g.hosts, g.words, g.Messages)
 		sorted = append(sorted, *g)
 	}
 	slices.SortFunc(sorted, func(a, b Group) int {
-		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Label, b.Label), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(
+			cmp.Compare(b.Messages, a.Messages),
+			cmp.Compare(a.Label, b.Label),
+			cmp.Compare(a.ID, b.ID),
+		)
 	})
 	return sorted
 }
@@ -142,10 +160,12 @@ var ErrOtherReader = errors.New("another reader has messages of this queue, for 
 // ScanGroups groups all messages of a failed queue, or of the operator's parking queue. It never
 // groups a sample. RabbitMQ reorders requeued messages, so each sample would give other numbers.
 func ScanGroups(ctx context.Context, o *ops.Operator, queue string) (result GroupScan, err error) {
-	all, read := GroupSet{}, 0
+	all := GroupSet{}
+	read := 0
 	add := func(m Message) (more bool) {
 		all.Add(m)
-		read, result.BytesRead = read+1, result.BytesRead+m.Size
+		read++
+		result.BytesRead += m.Size
 		return read < MaxGroupedMessages && result.BytesRead <= maxGroupedBytes
 	}
 	var scan ops.Scan
@@ -157,7 +177,8 @@ func ScanGroups(ctx context.Context, o *ops.Operator, queue string) (result Grou
 	if err != nil || scan.Shared {
 		return GroupScan{}, cmp.Or(err, ErrOtherReader)
 	}
-	result.Length, result.TooLarge = scan.Read+scan.Unread, scan.Unread > 0 || result.BytesRead > maxGroupedBytes
+	result.Length = scan.Read + scan.Unread
+	result.TooLarge = scan.Unread > 0 || result.BytesRead > maxGroupedBytes
 	if !result.TooLarge {
 		result.Groups = all.Sorted()
 	}

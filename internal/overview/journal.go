@@ -59,11 +59,16 @@ type streakKey struct {
 // SummarizeJournal builds a summary, and calls the callback for each waiting retry in order of due
 // time. The query filters only the retries, not the counts of failed attempts.
 func SummarizeJournal(j *ops.Journal, retries ops.Query, each func(ops.Note)) *Journal {
+	lastHour := ops.Query{Filters: []ops.Filter{{Since: j.At.Add(-time.Hour)}}}
 	d := &Journal{
-		At: j.At, retriesByQueue: map[string]int{}, retriesByReason: map[reasonKey]*retryGroup{}, streaks: map[streakKey]streak{}, holds: j.Holds(ops.Query{}),
-		recentFailures: j.Failures(ops.Query{Filters: []ops.Filter{{Since: j.At.Add(-time.Hour)}}}, 10*time.Second, nil),
-		hourlyFailures: j.Failures(ops.Query{}, time.Hour, nil),
-		busyByQueue:    j.BusyKeys(ops.Query{}),
+		At:              j.At,
+		retriesByQueue:  map[string]int{},
+		retriesByReason: map[reasonKey]*retryGroup{},
+		streaks:         map[streakKey]streak{},
+		holds:           j.Holds(ops.Query{}),
+		recentFailures:  j.Failures(lastHour, 10*time.Second, nil),
+		hourlyFailures:  j.Failures(ops.Query{}, time.Hour, nil),
+		busyByQueue:     j.BusyKeys(ops.Query{}),
 	}
 	var keys []ops.HeldKey
 	keys, d.heldKeysByQueue = j.HeldKeys(ops.Query{})
@@ -128,7 +133,8 @@ func (d *Journal) queueNames() []string {
 
 // findStreaks finds the latest streak of each group and host.
 func (d *Journal) findStreaks(known causeCache) {
-	for _, f := range slices.SortedFunc(slices.Values(d.hourlyFailures), func(a, b ops.Failures) int { return a.First.Compare(b.First) }) {
+	oldestFirst := func(a, b ops.Failures) int { return a.First.Compare(b.First) }
+	for _, f := range slices.SortedFunc(slices.Values(d.hourlyFailures), oldestFirst) {
 		p := known.parse(f.Cause)
 		for _, host := range append([]string{""}, p.hosts...) {
 			key := streakKey{reasonKey{f.Queue, p.label}, host}

@@ -39,7 +39,12 @@ type Overview struct {
 
 // New combines a report with the journal and the result of [ReadStats], which can both be nil.
 func New(report *ops.Report, d *Journal, stats map[string]ops.Backlog, onlyQueue string) *Overview {
-	o := &Overview{OnlyQueue: onlyQueue, Waiting: NewWaiting(report), Failed: CountFailed(report), Parked: CountParked(report)}
+	o := &Overview{
+		OnlyQueue: onlyQueue,
+		Waiting:   NewWaiting(report),
+		Failed:    CountFailed(report),
+		Parked:    CountParked(report),
+	}
 	o.Queues = slices.DeleteFunc(newQueues(report, d, stats), func(q Queue) bool { return !o.Includes(q.Queue) })
 	slices.SortStableFunc(o.Queues, func(a, b Queue) int { return slices.Compare(b.urgency(), a.urgency()) })
 	var ready int64
@@ -56,14 +61,16 @@ func New(report *ops.Report, d *Journal, stats map[string]ops.Backlog, onlyQueue
 		o.HasRetries = o.HasRetries || q.Retrying > 0
 		o.SomeUncounted = o.SomeUncounted || q.Ready == nil
 		if q.Stats != nil {
-			o.Growth, o.HasStats = o.Growth+q.Stats.Growth, true
+			o.Growth += q.Stats.Growth
+			o.HasStats = true
 		}
 	}
 	if report.Queues != nil {
 		o.Ready = &ready
 	}
 	mayHaveHandlers := len(o.Queues) > 0 || report.Queues == nil
-	o.HidesFailures = d == nil && report.Journal == nil && mayHaveHandlers && report.Waiting+ready > 0
+	hasJournal := d != nil || report.Journal != nil
+	o.HidesFailures = !hasJournal && mayHaveHandlers && report.Waiting+ready > 0
 	o.Delayed = report.Waiting
 	if d != nil {
 		o.Delayed = max(report.Stuck, report.Waiting-int64(d.Retrying-d.Overdue))
@@ -97,7 +104,9 @@ func (o *Overview) Undecided() string {
 
 // IsHealthy reports whether nothing needs attention, apart from the report's findings.
 func (o *Overview) IsHealthy() bool {
-	return len(o.Troubled())+len(o.Unbound)+o.HeldKeys == 0 && o.Waiting.StuckWarning == "" && optional.OrZero(o.Failed)+optional.OrZero(o.Parked) == 0
+	queueProblems := len(o.Troubled()) + len(o.Unbound) + o.HeldKeys
+	failedOrParked := optional.OrZero(o.Failed) + optional.OrZero(o.Parked)
+	return queueProblems == 0 && o.Waiting.StuckWarning == "" && failedOrParked == 0
 }
 
 // Trend describes whether the total of ready messages is rising or falling.

@@ -39,11 +39,15 @@ const (
 // by queue name. It needs the management API.
 func ReadStats(ctx context.Context, o *ops.Operator, report *ops.Report, age time.Duration) (map[string]ops.Backlog, error) {
 	var names []string
-	queues := slices.SortedStableFunc(slices.Values(report.Queues), func(a, b ops.ConsumerQueue) int { return cmp.Compare(length(b), length(a)) })
+	longestFirst := func(a, b ops.ConsumerQueue) int { return cmp.Compare(length(b), length(a)) }
+	queues := slices.SortedStableFunc(slices.Values(report.Queues), longestFirst)
 	for _, q := range queues[:min(len(queues), maxStatsQueues)] {
 		names = append(names, q.Queue)
 	}
-	failed := slices.SortedStableFunc(slices.Values(report.FailedQueues), func(a, b ops.FailedQueue) int { return cmp.Compare(b.Ready+b.Unacknowledged, a.Ready+a.Unacknowledged) })
+	mostFailedFirst := func(a, b ops.FailedQueue) int {
+		return cmp.Compare(b.Ready+b.Unacknowledged, a.Ready+a.Unacknowledged)
+	}
+	failed := slices.SortedStableFunc(slices.Values(report.FailedQueues), mostFailedFirst)
 	for _, q := range failed[:min(len(failed), maxStatsQueues)] {
 		if q.Ready+q.Unacknowledged > 0 {
 			names = append(names, q.Queue)
@@ -75,7 +79,9 @@ func newQueues(report *ops.Report, d *Journal, stats map[string]ops.Backlog) (al
 			row.Stats = &b
 		}
 		if d != nil {
-			row.Retrying, row.HeldKeys, row.Keys = d.retriesByQueue[q.Queue], d.heldKeysByQueue[q.Queue], d.keysByQueue[q.Queue]
+			row.Retrying = d.retriesByQueue[q.Queue]
+			row.HeldKeys = d.heldKeysByQueue[q.Queue]
+			row.Keys = d.keysByQueue[q.Queue]
 			row.Busy = d.busyByQueue[q.Queue]
 			if i := slices.IndexFunc(d.holds, func(h ops.Hold) bool { return h.Queue == q.Queue }); i >= 0 {
 				row.Hold = &d.holds[i]
@@ -131,6 +137,8 @@ const (
 // Trouble returns why the queue needs attention, or "". A pause doesn't count, because it is a
 // finding.
 func (q Queue) Trouble() Trouble {
+	ready := optional.OrZero(q.Ready)
+	hasNoConsumer := q.Consumers != nil && *q.Consumers == 0
 	switch {
 	case q.Paused:
 		return ""
@@ -138,7 +146,7 @@ func (q Queue) Trouble() Trouble {
 		return HoldingBack
 	// With a low rate limit, consumers unsubscribe between messages. So a queue counts as running
 	// whenever messages are leaving it, even if it has no consumer right now.
-	case optional.OrZero(q.Ready) > 0 && q.Consumers != nil && *q.Consumers == 0 && !q.isAcknowledging():
+	case ready > 0 && hasNoConsumer && !q.isAcknowledging():
 		return NoConsumer
 	case q.isStalled():
 		return Stalled
@@ -146,7 +154,9 @@ func (q Queue) Trouble() Trouble {
 		return FallingBehind
 	case !q.DrainedAt().IsZero():
 		return CatchingUp
-	case q.HasBacklog() || q.Stats == nil && optional.OrZero(q.Ready) >= backlogThreshold:
+	case q.HasBacklog():
+		return Backlog
+	case q.Stats == nil && ready >= backlogThreshold:
 		return Backlog
 	}
 	return ""
@@ -163,9 +173,14 @@ func (q Queue) isQuietFor(d time.Duration) bool {
 	if q.Stats == nil || q.Stats.Step == 0 || q.isAcknowledging() || length(q.ConsumerQueue) == 0 {
 		return false
 	}
-	first := len(q.Stats.Lengths) - 1 - max(1, int(d/q.Stats.Step))
+	steps := max(1, int(d/q.Stats.Step))
+	first := len(q.Stats.Lengths) - 1 - steps
+	if first < 0 || q.Stats.Lengths[first] <= 0 {
+		return false
+	}
 	since := q.Stats.From.Add(time.Duration(first) * q.Stats.Step)
-	return first >= 0 && q.Stats.Lengths[first] > 0 && slices.IsSorted(q.Stats.Lengths[first:]) && !q.Stats.LastOut.After(since)
+	neverShrank := slices.IsSorted(q.Stats.Lengths[first:])
+	return neverShrank && !q.Stats.LastOut.After(since)
 }
 
 // StandsStill reports whether the queue's messages are not being handled, although it isn't paused.

@@ -48,7 +48,8 @@ func Reasons(d *Journal, since time.Time, failed map[string][]Group, queues []op
 	}
 	all.addFailed(failed, queues)
 	for _, r := range all {
-		r.Label, r.Values = cmp.Or(r.common, r.Label), mostFrequent(r.hosts, r.words, r.Retrying+r.Failed)
+		r.Label = cmp.Or(r.common, r.Label)
+		r.Values = mostFrequent(r.hosts, r.words, r.Retrying+r.Failed)
 		for i, v := range r.Values {
 			r.Values[i].Failed = max(r.failed.hosts[v.Text].Messages, r.failed.words[v.Text].Messages)
 		}
@@ -62,7 +63,12 @@ func Reasons(d *Journal, since time.Time, failed map[string][]Group, queues []op
 		}
 	}
 	return slices.SortedFunc(maps.Values(all), func(a, b *Reason) int {
-		return cmp.Or(cmp.Compare(b.sortWeight(), a.sortWeight()), cmp.Compare(b.Attempts, a.Attempts), cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(
+			cmp.Compare(b.sortWeight(), a.sortWeight()),
+			cmp.Compare(b.Attempts, a.Attempts),
+			cmp.Compare(a.Queue, b.Queue),
+			cmp.Compare(a.ID, b.ID),
+		)
 	})
 }
 
@@ -87,7 +93,8 @@ func (all reasonSet) getOrAddByKey(key reasonKey) *Reason {
 func (all reasonSet) addRetries(d *Journal) {
 	for key, g := range d.retriesByReason {
 		r := all.getOrAddByKey(key)
-		r.Retrying, r.common = g.messages, g.common
+		r.Retrying = g.messages
+		r.common = g.common
 		r.hosts.merge(g.hosts)
 		r.keys.merge(g.keys)
 		r.words.merge(g.words)
@@ -96,7 +103,8 @@ func (all reasonSet) addRetries(d *Journal) {
 
 // addAttempts adds the failed attempts of a period, also for groups that have no messages left.
 func (all reasonSet) addAttempts(failures []ops.Failures) {
-	known, byKey := causeCache{}, map[reasonKey]*Reason{}
+	known := causeCache{}
+	byKey := map[reasonKey]*Reason{}
 	for _, f := range failures {
 		key := reasonKey{f.Queue, known.parse(f.Cause).label}
 		if byKey[key] == nil {
@@ -110,16 +118,20 @@ func (all reasonSet) addAttempts(failures []ops.Failures) {
 // addFailed adds the groups found in failed queues. Each group is listed under the consumer's queue
 // if that queue is known, and otherwise under the failed queue.
 func (all reasonSet) addFailed(failed map[string][]Group, queues []ops.ConsumerQueue) {
-	owners, ungrouped := map[string]string{}, map[string]bool{}
+	owners := map[string]string{}
 	for _, q := range queues {
 		owners[ladder.FailedQueue(q.Queue)] = q.Queue
 	}
+	ungrouped := map[string]bool{}
 	for name, groups := range failed {
 		owner := cmp.Or(owners[name], name)
 		ungrouped[owner] = groups == nil
 		for _, g := range groups {
 			r := all.getOrAdd(owner, g.ID, g.Label)
-			r.Failed, r.Since, r.FailedQueue, r.failed = g.Messages, g.First, name, g
+			r.Failed = g.Messages
+			r.Since = g.First
+			r.FailedQueue = name
+			r.failed = g
 			r.common = cause.Common(r.common, g.common)
 			if r.Retrying > MaxGroupedMessages {
 				r.words = nil // word counts are missing for such a large group of retries, so a total would be wrong
@@ -145,7 +157,8 @@ func (r *Reason) sortWeight() int {
 // setStart sets the time when the failures began, for the reason and for each host in its Values.
 func (r *Reason) setStart(d *Journal) {
 	since := func(host string, failed time.Time) time.Time {
-		if s, ok := d.streaks[streakKey{r.key, host}]; ok && (failed.IsZero() || s.isOngoingAt(d.At)) {
+		s, hasStreak := d.streaks[streakKey{r.key, host}]
+		if hasStreak && (failed.IsZero() || s.isOngoingAt(d.At)) {
 			return s.first
 		}
 		return failed

@@ -18,7 +18,13 @@ const (
 // TimerProblems judges the fields of a timer.Status.
 func TimerProblems(overdue time.Duration, unsendable, paused int64) (all []ops.Finding) {
 	add := func(severity ops.Severity, code ops.Code, problem, remedy string) {
-		all = append(all, ops.Finding{Severity: severity, Code: code, Object: "timers and schedules", Problem: problem, Remedy: remedy})
+		all = append(all, ops.Finding{
+			Severity: severity,
+			Code:     code,
+			Object:   "timers and schedules",
+			Problem:  problem,
+			Remedy:   remedy,
+		})
 	}
 	if overdue > time.Minute {
 		add(ops.Error, TimersOverdue, "A timer or schedule is overdue by "+commandline.InWords(overdue.Round(time.Second))+".", "Check that a relay is running, and read its log.")

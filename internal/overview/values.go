@@ -33,7 +33,9 @@ const (
 func (t *valueCounter) add(texts []string, n int, since time.Time) {
 	for i, text := range texts[:min(len(texts), maxValuesPerReason)] {
 		v, known := (*t)[text]
-		if slices.Contains(texts[:i], text) || !known && len(*t) == maxValues {
+		isRepeat := slices.Contains(texts[:i], text)
+		hasNoRoom := !known && len(*t) == maxValues
+		if isRepeat || hasNoRoom {
 			continue
 		}
 		if *t == nil {
@@ -58,7 +60,9 @@ func (t *valueCounter) merge(other valueCounter) {
 func mostFrequent(hosts, words valueCounter, messages int) []Value {
 	all := slices.Collect(maps.Values(hosts))
 	if len(all) == 0 {
-		all = slices.DeleteFunc(slices.Collect(maps.Values(words)), func(v Value) bool { return v.Messages < max(2, messages/10) })
+		isRare := func(v Value) bool { return v.Messages < max(2, messages/10) }
+		all = slices.Collect(maps.Values(words))
+		all = slices.DeleteFunc(all, isRare)
 	}
 	return largest(all, maxShownValues)
 }
@@ -73,7 +77,12 @@ func largest(all []Value, n int) []Value {
 
 // earlier returns the earlier of two times, ignoring a zero time.
 func earlier(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
+	switch {
+	case a.IsZero():
+		return b
+	case b.IsZero():
+		return a
+	case b.Before(a):
 		return b
 	}
 	return a

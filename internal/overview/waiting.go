@@ -25,15 +25,22 @@ type Waiting struct {
 // NewWaiting sums up the levels, holding queues and entry queues of a report.
 func NewWaiting(report *ops.Report) Waiting {
 	longest, dated := timeUntilLastHeldDue(report)
-	w := Waiting{Messages: report.Waiting, StuckMessages: report.Stuck, HeldDueWithin: longest, Siblings: report.Siblings, StuckWarning: stuckWarning(report)}
+	w := Waiting{
+		Messages:      report.Waiting,
+		StuckMessages: report.Stuck,
+		HeldDueWithin: longest,
+		Siblings:      report.Siblings,
+		StuckWarning:  stuckWarning(report),
+	}
 	for _, l := range report.Levels {
 		if optional.OrZero(l.Ready) > 0 {
 			longest = max(longest, 2*l.Wait-report.Levels[0].Wait)
 		}
 	}
+	nothingStuck := report.Stuck == 0 && w.StuckWarning == ""
 	if _, counted := report.Held(); !counted || len(report.Uncounted) > 0 {
 		w.IsLowerBound = true
-	} else if report.Stuck == 0 && w.StuckWarning == "" && dated && longest > 0 {
+	} else if nothingStuck && dated && longest > 0 {
 		w.AllDueBy = report.Taken.Add(longest)
 	}
 	return w
