@@ -47,7 +47,12 @@ func Matches(pattern, key string) bool {
 func Compare(a, b string) int {
 	plainA, starsA, hashesA := countWords(a)
 	plainB, starsB, hashesB := countWords(b)
-	return cmp.Or(cmp.Compare(plainB, plainA), cmp.Compare(hashesA, hashesB), cmp.Compare(starsB, starsA), cmp.Compare(a, b))
+	return cmp.Or(
+		cmp.Compare(plainB, plainA),
+		cmp.Compare(hashesA, hashesB),
+		cmp.Compare(starsB, starsA),
+		cmp.Compare(a, b),
+	)
 }
 
 func countWords(pattern string) (plain, stars, hashes int) {
