@@ -41,7 +41,10 @@ func IsList(text string) bool { return urlList.MatchString(text) }
 // or fragment.
 func Mangled(text string) bool {
 	u, err := url.Parse(text)
-	if err != nil || u.User == nil && strings.Contains(text, "@") {
+	if err != nil {
+		return true
+	}
+	if u.User == nil && strings.Contains(text, "@") {
 		return true
 	}
 	path, _, _ := strings.Cut(afterHost(text), "?")
@@ -68,10 +71,20 @@ func afterHost(text string) string {
 // parsed a connection string. The arguments are the parsed fields.
 func MangledDatabase(user, database string, hosts []string, settings map[string]string) bool {
 	for name, value := range settings {
-		if !settingName.MatchString(name) || credentials.MatchString(value) && credentialsInUserName.MatchString(value) ||
-			strings.Contains(value, "@") && !settingAllowsAtSign.MatchString(name) {
+		switch {
+		case !settingName.MatchString(name):
+			return true
+		case credentials.MatchString(value) && credentialsInUserName.MatchString(value):
+			return true
+		case strings.Contains(value, "@") && !settingAllowsAtSign.MatchString(name):
 			return true
 		}
+	}
+	if credentialsInUserName.MatchString(user) {
+		return true
+	}
+	if strings.Contains(database, "@") || credentials.MatchString(database) {
+		return true
 	}
 	isMangled := func(host string) bool {
 		if filepath.IsAbs(host) { // the directory of a socket
@@ -79,7 +92,7 @@ func MangledDatabase(user, database string, hosts []string, settings map[string]
 		}
 		return !hostName.MatchString(host)
 	}
-	return credentialsInUserName.MatchString(user) || strings.Contains(database, "@") || credentials.MatchString(database) || slices.ContainsFunc(hosts, isMangled)
+	return slices.ContainsFunc(hosts, isMangled)
 }
 
 // Error wraps a connection error so that its text reveals no address. If the cause is a DNS, system
