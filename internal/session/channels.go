@@ -74,7 +74,10 @@ func (s *Session) AcquireStartSlot(ctx context.Context) (done func(), err error)
 	case s.slots.consumerStarts <- struct{}{}:
 		free := sync.OnceFunc(func() { <-s.slots.consumerStarts })
 		late := time.AfterFunc(startSlotTimeout, free)
-		return func() { late.Stop(); free() }, nil
+		return func() {
+			late.Stop()
+			free()
+		}, nil
 	case <-ctx.Done():
 		return nil, NotConnected(ctx.Err())
 	}
@@ -205,8 +208,12 @@ func (q *Quota) isLimited() bool {
 
 // lowerIfExceeded lowers the quota if a session has ended because of too many channels.
 func (q *Quota) lowerIfExceeded(reason error) {
+	if q == nil {
+		return
+	}
 	refused, ok := errors.AsType[*amqp.Error](reason)
-	if q == nil || !ok || refused.Code != amqp.NotAllowed || !overLimitPattern.MatchString(refused.Reason) {
+	exceeded := ok && refused.Code == amqp.NotAllowed && overLimitPattern.MatchString(refused.Reason)
+	if !exceeded {
 		return
 	}
 	q.mu.Lock()

@@ -36,7 +36,8 @@ func newClosedChannelFilter(to io.Writer) *closedChannelFilter {
 func (f *closedChannelFilter) Write(b []byte) (int, error) {
 	written := len(b)
 	if len(f.partial) > 0 {
-		b, f.partial = append(f.partial, b...), nil
+		b = append(f.partial, b...)
+		f.partial = nil
 	}
 	passing := 0 // bytes at the start of b that can be written together
 	for passing < len(b) {
@@ -53,7 +54,8 @@ func (f *closedChannelFilter) Write(b []byte) (int, error) {
 		if err := f.forward(b[:passing]); err != nil {
 			return 0, err
 		}
-		b, passing = b[passing+n:], 0
+		b = b[passing+n:]
+		passing = 0
 	}
 	if err := f.forward(b[:passing]); err != nil {
 		return 0, err
@@ -71,17 +73,22 @@ func (f *closedChannelFilter) forward(b []byte) (err error) {
 // startFrame decides whether to drop the frame at the start of b. It returns false if b is too
 // short to decide.
 func (f *closedChannelFilter) startFrame(b []byte) bool {
-	if len(b) < frameHeaderSize || b[0] == methodFrame && len(b) < methodIDEnd {
+	if len(b) < frameHeaderSize {
 		return false
 	}
-	channel, method := binary.BigEndian.Uint16(b[1:]), uint32(0)
+	channel := binary.BigEndian.Uint16(b[frameChannelOffset:])
+	var method uint32
 	if b[0] == methodFrame {
+		if len(b) < methodIDEnd {
+			return false
+		}
 		method = binary.BigEndian.Uint32(b[frameHeaderSize:])
 	}
 	if method == channelOpen {
 		delete(f.closed, channel)
 	}
-	f.remaining, f.dropping = int(binary.BigEndian.Uint32(b[3:]))+frameOverhead, f.closed[channel]
+	f.remaining = int(binary.BigEndian.Uint32(b[payloadSizeOffset:])) + frameOverhead
+	f.dropping = f.closed[channel]
 	if method == channelCloseOk {
 		f.closed[channel] = true
 	}

@@ -79,7 +79,8 @@ func CheckURL(url string, withTLS bool) error {
 	if err != nil || parseErr != nil || redact.Mangled(url) || strings.Contains(url, "#") {
 		return errors.New("is not an AMQP URL (amqp://user:password@host:port/vhost, reserved characters percent-encoded); it is not quoted here because it may contain a password")
 	}
-	if uri.Scheme == "amqp" && (withTLS || uri.CACertFile+uri.CertFile+uri.KeyFile+uri.ServerName != "") {
+	hasCertificates := withTLS || uri.CACertFile+uri.CertFile+uri.KeyFile+uri.ServerName != ""
+	if uri.Scheme == "amqp" && hasCertificates {
 		return errors.New("begins with amqp, which is plain text, but certificates are configured: use amqps, or name the certificates only in amqps URLs (?cacertfile=ca.pem)")
 	}
 	if heartbeat := parsed.Query().Get("heartbeat"); heartbeat != "" {

@@ -89,10 +89,15 @@ func BreaksSession(err error) bool {
 		return true
 	}
 	e, ok := errors.AsType[*amqp.Error](err)
-	if ok && e.Server {
-		return !e.Recover && e.Code != amqp.ConnectionForced && !overLimitPattern.MatchString(e.Reason) && !tokenRefusedPattern.MatchString(e.Reason)
+	switch {
+	case !ok:
+		return false
+	case !e.Server:
+		return strings.Contains(e.Reason, amqp.ErrSyntax.Reason) || strings.Contains(e.Reason, amqp.ErrFrameTooLarge.Reason)
+	case e.Recover || e.Code == amqp.ConnectionForced:
+		return false
 	}
-	return ok && (strings.Contains(e.Reason, amqp.ErrSyntax.Reason) || strings.Contains(e.Reason, amqp.ErrFrameTooLarge.Reason))
+	return !overLimitPattern.MatchString(e.Reason) && !tokenRefusedPattern.MatchString(e.Reason)
 }
 
 // Refused reports whether the broker refused something for a reason that does not go away by

@@ -40,6 +40,8 @@ type headerFilter struct {
 
 // A frame consists of a header (type, channel and payload size), the payload and an end byte.
 const (
+	frameChannelOffset = 1
+	payloadSizeOffset  = 1 + 2
 	frameHeaderSize    = 1 + 2 + 4
 	frameOverhead      = frameHeaderSize + 1
 	contentHeaderFrame = 2 // the type of the frame with a message's properties
@@ -77,7 +79,8 @@ func (hf *headerFilter) nextFrame() error {
 	if err != nil {
 		return err
 	}
-	size, limit := int64(binary.BigEndian.Uint32(start[3:]))+frameOverhead, int(hf.frameSize.Load())
+	size := int64(binary.BigEndian.Uint32(start[payloadSizeOffset:])) + frameOverhead
+	limit := int(hf.frameSize.Load())
 	hf.isContent = start[0] == contentHeaderFrame || start[0] == contentBodyFrame
 	if start[0] != contentHeaderFrame || limit == 0 {
 		hf.passThrough = size
@@ -284,7 +287,9 @@ func (p *properties) parse(frame []byte) bool {
 	if len(frame) <= propertiesOffset {
 		return false
 	}
-	flags, rest, ok := binary.BigEndian.Uint16(frame[flagsOffset:]), frame[propertiesOffset:len(frame)-1], true
+	flags := binary.BigEndian.Uint16(frame[flagsOffset:])
+	rest := frame[propertiesOffset : len(frame)-1]
+	ok := true
 	for i := 0; ok && i < len(p); i++ {
 		if flags&flagOf(i) != 0 {
 			p[i], rest, ok = splitValue(rest, propertySizes[i])
@@ -346,7 +351,8 @@ func skipValue(b []byte, depth int) (rest []byte, found defect) {
 	case 'S', 'x', 'A', 'F':
 		size = longPrefixed
 	case 'L': // the specification's 64-bit integer, which amqp091-go lacks
-		size, found = 8, unknownType
+		size = 8
+		found = unknownType
 	default:
 		return nil, unknownType
 	}

@@ -41,9 +41,11 @@ const (
 	// If messages wait for manyBindings, all earlier requests are sent too. Routes change as delays
 	// run down, so a large batch would otherwise need many more round trips.
 	manyBindings = 64
-	// The background work has renewalSteps steps, about a second apart. After a slow step, it rests
-	// for restFactor times as long as the step took, so that a fleet does not saturate the broker.
-	renewalSteps, restFactor = 40, 4
+	// The background work has renewalSteps steps, about a second apart.
+	renewalSteps = 40
+	// After a slow step, the work rests for restFactor times as long as the step took, so that a
+	// fleet does not saturate the broker.
+	restFactor = 4
 	// Writes hang if a single binding takes probeTimeout.
 	probeTimeout = 5 * time.Second
 )
@@ -113,13 +115,16 @@ func (s *Session) bindWanted(setup Setup, run *setupRun, first int, known bool) 
 // gives up at a refusal, because an operator may be removing the objects on purpose.
 func (s *Session) bindRest(setup Setup, b *Bindings) {
 	perStep := len(b.Requests)/renewalSteps + 1
-	for took := time.Duration(0); ; {
+	var took time.Duration
+	for {
+		aboutASecond := time.Second/2 + rand.N(time.Second)
 		select {
-		case <-time.After(max(time.Second/2+rand.N(time.Second), restFactor*took)):
+		case <-time.After(max(aboutASecond, restFactor*took)):
 		case <-s.done:
 			return
 		}
-		indexes, began := b.unbound(func(int) bool { return true }), time.Now()
+		indexes := b.unbound(func(int) bool { return true })
+		began := time.Now()
 		if len(indexes) == 0 {
 			s.lazySetups.Add(-1)
 			return

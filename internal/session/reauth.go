@@ -42,11 +42,13 @@ var errStaleLogin = errors.New("a new login has permissions that this connection
 // If the error wraps ErrNotConnected, the broker has neither accepted nor refused the call.
 func (s *Session) WithReauth(ctx context.Context, f func(*Session) error, resources ...string) error {
 	err := f(s)
-	refused, refusedAt := asAccessRefused(err), time.Now()
+	refused := asAccessRefused(err)
+	refusedAt := time.Now()
 	if refused == nil || s.reconnector == nil {
 		return err
 	}
-	r, ra := s.reconnector, &s.reconnector.reauth
+	r := s.reconnector
+	ra := &r.reauth
 	resources = append(resources, refused.Reason)
 	if ra.forbidden.Has(resources...) {
 		return err
@@ -96,7 +98,8 @@ func asAccessRefused(err error) *amqp.Error {
 // (Setups) that have succeeded in s are not repeated on that session. The caller must hold
 // reauth.lock.
 func (s *Session) reauthSession(ctx context.Context, after time.Time) (*Session, error) {
-	r, ra := s.reconnector, &s.reconnector.reauth
+	r := s.reconnector
+	ra := &r.reauth
 	if ra.session != nil && ra.dialedAt.After(after) {
 		return ra.session, nil
 	}

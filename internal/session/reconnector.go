@@ -66,8 +66,15 @@ type Reconnector struct {
 
 // NewReconnector starts a Reconnector, which dials in the background.
 func NewReconnector(config Config, logger *slog.Logger, events Events) *Reconnector {
-	r := &Reconnector{config: config, logger: logger, events: events, done: make(chan struct{}), changed: make(chan struct{})}
-	r.reauth.lock, r.reauth.handoff = make(chan struct{}, 1), make(chan struct{})
+	r := &Reconnector{
+		config:  config,
+		logger:  logger,
+		events:  events,
+		done:    make(chan struct{}),
+		changed: make(chan struct{}),
+	}
+	r.reauth.lock = make(chan struct{}, 1)
+	r.reauth.handoff = make(chan struct{})
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	go r.run()
 	return r
@@ -76,7 +83,9 @@ func NewReconnector(config Config, logger *slog.Logger, events Events) *Reconnec
 func (r *Reconnector) setState(session *Session, lastErr error, refused bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.session, r.lastErr, r.refused = session, lastErr, refused
+	r.session = session
+	r.lastErr = lastErr
+	r.refused = refused
 	close(r.changed)
 	r.changed = make(chan struct{})
 }
@@ -95,7 +104,10 @@ func (r *Reconnector) Ready(ctx context.Context) (*Session, error) { return r.Wa
 func (r *Reconnector) Wait(ctx context.Context, failIfRefused bool, onError func(error)) (*Session, error) {
 	for {
 		r.mu.Lock()
-		session, lastErr, refused, changed := r.session, r.lastErr, r.refused, r.changed
+		session := r.session
+		lastErr := r.lastErr
+		refused := r.refused
+		changed := r.changed
 		r.mu.Unlock()
 		switch {
 		case r.ctx.Err() != nil:
@@ -141,18 +153,22 @@ func (r *Reconnector) run() {
 			}
 			failures++
 			wait := Backoff.Jittered(failures)
-			level, refused := slog.LevelWarn, Refused(err)
+			refused := Refused(err)
+			level := slog.LevelWarn
 			if refused {
 				level = slog.LevelError
 			}
-			r.logger.Log(r.ctx, level, "ladder: connecting failed, retrying", "connection", r.config.Name, "error", err, "failures", failures, "pause", wait.Round(time.Millisecond).String())
+			pause := wait.Round(time.Millisecond).String()
+			r.logger.Log(r.ctx, level, "ladder: connecting failed, retrying",
+				"connection", r.config.Name, "error", err, "failures", failures, "pause", pause)
 			r.setState(nil, err, refused)
 			if !sleep(r.ctx, wait) {
 				return
 			}
 			continue
 		}
-		session.reconnector, lastURL = r, session.url
+		lastURL = session.url
+		session.reconnector = r
 		session.mayFailOver = len(r.config.URLs) > 1 && !session.config.Unresponsive.Has(session.url)
 		up := time.Now()
 		r.logger.Info("ladder: connected", session.LogAttributes("generation", generation, "broker", session.Version())...)
@@ -192,7 +208,8 @@ func (r *Reconnector) Close(ctx context.Context) error {
 	r.cancel()
 	<-r.done
 	r.mu.Lock()
-	session, again := r.session, r.closed
+	session := r.session
+	again := r.closed
 	r.closed = true
 	r.mu.Unlock()
 	if session == nil {

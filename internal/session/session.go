@@ -67,8 +67,11 @@ type Session struct {
 }
 
 func (s *Session) start(ctx context.Context, generation uint64, logger *slog.Logger, events Events) *Session {
-	s.Generation, s.logger = generation, logger
-	s.slots, s.setups, s.done = newChannelSlots(int(s.conn.Config.ChannelMax)), make(map[Setup]*setupRun), make(chan struct{})
+	s.Generation = generation
+	s.logger = logger
+	s.slots = newChannelSlots(int(s.conn.Config.ChannelMax))
+	s.setups = make(map[Setup]*setupRun)
+	s.done = make(chan struct{})
 	s.User, _ = credentials(s.conn.Config.SASL)
 	ctx, s.stopRenewing = context.WithCancel(context.WithoutCancel(ctx))
 	// The channels are buffered because amqp091-go blocks until its errors are received.

@@ -167,7 +167,9 @@ func (s *Session) runSetup(setup Setup, r *setupRun, missingAt time.Time, missin
 	}
 	switch b := r.leftOut; {
 	case b != nil:
-		b.bound, b.wanted, b.rounds = make([]bool, len(b.Requests)), make([]bool, len(b.Requests)), map[*Session]chan struct{}{}
+		b.bound = make([]bool, len(b.Requests))
+		b.wanted = make([]bool, len(b.Requests))
+		b.rounds = map[*Session]chan struct{}{}
 		s.lazySetups.Add(1)
 		go s.bindRest(setup, b)
 		return
@@ -190,9 +192,11 @@ func (s *Session) runSetup(setup Setup, r *setupRun, missingAt time.Time, missin
 // together, all can time out before one has finished, and would then start over forever.
 func (s *Session) PipelineSetup(ctx context.Context, requests ...Request) error {
 	const requestsPerPart = 16
-	r, size := s.reconnector, max(len(requests), 1)
+	r := s.reconnector
+	size := max(len(requests), 1)
 	if r != nil && r.setupUnanswered.Load() {
-		ctx, size = context.WithoutCancel(ctx), requestsPerPart
+		ctx = context.WithoutCancel(ctx)
+		size = requestsPerPart
 	}
 	for part := range slices.Chunk(requests, size) {
 		answered := s.WatchCall(setupCall)

@@ -41,11 +41,13 @@ func parseToken(password string) (token, bool) {
 	if err != nil || claims.Expires < 1 || claims.Expires > maxSeconds {
 		return token{}, false
 	}
-	issued, expires := time.Now(), time.Unix(int64(claims.Expires), 0)
+	expires := time.Unix(int64(claims.Expires), 0)
+	issued := time.Now()
 	if claims.Issued > 0 && claims.Issued < claims.Expires {
 		issued = time.Unix(int64(claims.Issued), 0)
 	}
-	return token{password, expires, max(expires.Sub(issued), 0)}, true
+	lifetime := max(expires.Sub(issued), 0)
+	return token{password: password, expires: expires, lifetime: lifetime}, true
 }
 
 // untilRenewal returns the time until the middle of the token's life, which may have passed. The
@@ -88,7 +90,8 @@ func (s *Session) renewTokens(ctx context.Context) {
 				}
 				return
 			}
-			current, pause = fresh, time.Until(next)
+			current = fresh
+			pause = time.Until(next)
 		}
 	}
 }
@@ -106,7 +109,8 @@ func (s *Session) fetchToken(ctx context.Context, current token) (token, error) 
 	}
 	_, password := credentials(mechanisms)
 	fresh, ok := parseToken(password)
-	if !ok || password != current.password && !fresh.expires.After(current.expires) {
+	usable := password == current.password || fresh.expires.After(current.expires)
+	if !ok || !usable {
 		return token{}, errors.New("Connection.SASL returned no token with a later expiry")
 	}
 	return fresh, nil

@@ -58,7 +58,8 @@ func (t *transport) flush() {
 	defer t.mu.Unlock()
 	for t.err == nil && len(t.pending) > 0 {
 		sent := t.pending
-		t.pending, t.spare = t.spare[:0], nil
+		t.pending = t.spare[:0]
+		t.spare = nil
 		t.hasRoom.Broadcast()
 		t.mu.Unlock()
 		err := t.SetWriteDeadline(time.Now().Add(t.writeTimeout))
