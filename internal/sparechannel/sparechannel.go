@@ -26,7 +26,8 @@ func Do(ch *amqp.Channel, f func(spare *amqp.Channel) error) error {
 	}
 	// amqp091-go's automatic recovery can reopen a refused channel before f has seen the refusal,
 	// and f then never returns. So Do watches for the refusal itself.
-	closed, result := spare.NotifyClose(make(chan *amqp.Error, 1)), make(chan error, 1)
+	closed := spare.NotifyClose(make(chan *amqp.Error, 1))
+	result := make(chan error, 1)
 	go func() { result <- f(spare) }()
 	select {
 	case err := <-result:
