@@ -105,21 +105,25 @@ func appendCause(dst []byte, reason string, replaced func(word string)) []byte {
 		if strings.HasSuffix(reason[:i], "; it waited for key ") { // all held-back keys share one cause
 			if key, err := strconv.QuotedPrefix(reason[i:]); err == nil {
 				replaced(key[1 : len(key)-1])
-				dst, i = append(dst, "…"...), i+len(key)
+				dst = append(dst, "…"...)
+				i += len(key)
 				continue
 			}
 		}
 		if strings.HasSuffix(reason[:i], "://") {
 			authority := beforeAny(reason[i:], "/?#"+urlTerminators)
 			dst = append(dst, authority[strings.LastIndexByte(authority, '@')+1:]...)
-			if i += len(authority); i == len(reason) {
+			i += len(authority)
+			if i == len(reason) {
 				break
 			}
 		}
 		if reason[i] == '@' {
-			dst = append(dst[:start+bytes.LastIndexAny(dst[start:], " \t\n\"'<([,;:=/")+1], "…"...)
+			userStart := start + bytes.LastIndexAny(dst[start:], " \t\n\"'<([,;:=/") + 1
+			dst = append(dst[:userStart], "…"...)
 		}
-		end, digits := i, false
+		end := i
+		digits := false
 		for ; end < len(reason) && inWord(reason, end); end++ {
 			digits = digits || isDigit(reason[end])
 		}
@@ -129,7 +133,8 @@ func appendCause(dst []byte, reason string, replaced func(word string)) []byte {
 			replaced(word)
 			word = "…"
 		}
-		dst, i = append(dst, word...), end
+		dst = append(dst, word...)
+		i = end
 	}
 	return dst
 }
@@ -137,7 +142,10 @@ func appendCause(dst []byte, reason string, replaced func(word string)) []byte {
 // inWord reports whether text[i] is part of a word. "-" and "." count if they stand between word
 // characters. ":" counts between digits, as in times and network addresses.
 func inWord(text string, i int) bool {
-	between := func(is func(byte) bool) bool { return i > 0 && i+1 < len(text) && is(text[i-1]) && is(text[i+1]) }
+	between := func(is func(byte) bool) bool {
+		hasNeighbors := i > 0 && i+1 < len(text)
+		return hasNeighbors && is(text[i-1]) && is(text[i+1])
+	}
 	switch text[i] {
 	case '-', '.':
 		return between(isWordChar)
@@ -147,19 +155,24 @@ func inWord(text string, i int) bool {
 	return isWordChar(text[i])
 }
 
-func isWordChar(c byte) bool { return isDigit(c) || 'a' <= c|0x20 && c|0x20 <= 'z' || c == '_' }
+func isWordChar(c byte) bool { return isDigit(c) || isLetter(c) || c == '_' }
+func isLetter(c byte) bool   { return 'a' <= c|0x20 && c|0x20 <= 'z' }
 func isDigit(c byte) bool    { return '0' <= c && c <= '9' }
 
 // isStatusCode reports whether the text around a word shows that the word is a status code, as in
 // "404 Not Found" or "status 404".
 func isStatusCode(before, word, after string) bool {
-	if len(word) != 3 || strings.Trim(word, "0123456789") != "" || word < "100" || word > "599" {
+	isThreeDigits := len(word) == 3 && strings.Trim(word, "0123456789") == ""
+	if !isThreeDigits || word < "100" || word > "599" {
 		return false
 	}
 	code, _ := strconv.Atoi(word)
-	name := http.StatusText(code)
-	if name != "" && (strings.HasPrefix(strings.TrimLeft(after, " :("), name) || code >= 400 && strings.HasSuffix(before, ": ")) {
-		return true
+	if name := http.StatusText(code); name != "" {
+		nameFollows := strings.HasPrefix(strings.TrimLeft(after, " :("), name)
+		isErrorAfterColon := code >= 400 && strings.HasSuffix(before, ": ")
+		if nameFollows || isErrorAfterColon {
+			return true
+		}
 	}
 	before = strings.TrimRight(before, ` :="`)
 	for _, lead := range [...]string{"status", "code", "http", "smtp", "error", "response", "answered", "returned", "got"} {
