@@ -30,7 +30,8 @@ func Complete(text string, l *ladder.Ladder) string { return addFlags(text, Flag
 // CompleteExplicitly is like [Complete], but also adds the name, size and queue type if they are
 // the defaults. Use it for another ladder than the one that the user's environment may describe.
 func CompleteExplicitly(text string, l *ladder.Ladder) string {
-	flags, c := Flags(l), l.Config()
+	flags := Flags(l)
+	c := l.Config()
 	if c.Format != ladder.FormatLadder {
 		return addFlags(text, flags) // another --format discards the environment's values
 	}

@@ -34,16 +34,19 @@ func ParseDuration(text string) (time.Duration, error) {
 	var sum time.Duration
 	for more := true; more; more = rest != "" {
 		part := componentPattern.FindStringSubmatch(rest)
-		whole, fraction, unit := part[1], part[2], units[part[3]]
+		whole, fraction := part[1], part[2]
+		unit := units[part[3]]
 		if whole+fraction == "" || unit == 0 {
 			return 0, fmt.Errorf("%.100q is not a duration such as 42s, 1h30m, 7d or 2w", text)
 		}
 		n, err := strconv.ParseInt("0"+whole, 10, 64)
 		extra := fractionOf(unit, fraction)
-		if room := math.MaxInt64 - sum - extra; err != nil || room < 0 || time.Duration(n) > room/unit {
+		room := math.MaxInt64 - sum - extra
+		if err != nil || room < 0 || time.Duration(n) > room/unit {
 			return 0, fmt.Errorf("%.100q is not a duration of at most 292 years", text)
 		}
-		sum, rest = sum+time.Duration(n)*unit+extra, rest[len(part[0]):]
+		sum += time.Duration(n)*unit + extra
+		rest = rest[len(part[0]):]
 	}
 	if negative {
 		return -sum, nil

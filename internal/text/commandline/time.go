@@ -113,12 +113,15 @@ func scanTime(text string, zone *time.Location) (civilTime, error) {
 	if err == nil && clock != nil {
 		var sinceMidnight time.Duration
 		sinceMidnight, err = scanClock(clock[1], clock[2], clock[3], clock[4], clock[5])
-		civil.wall, civil.dateOnly, rest = date.Add(sinceMidnight), false, clock[6]
+		civil.wall = date.Add(sinceMidnight)
+		civil.dateOnly = false
+		rest = clock[6]
 	} else if strings.HasPrefix(strings.TrimSpace(rest), "-") {
 		err = errInvalidTime // in 2026-12-24-09:00, "-09:00" is probably a mistyped time, not an offset
 	}
 	if err == nil && rest != "" {
-		civil.zone, err = scanOffset(strings.TrimSpace(rest), len(clock) > 0 && clock[3] != "")
+		hasSeconds := len(clock) > 0 && clock[3] != ""
+		civil.zone, err = scanOffset(strings.TrimSpace(rest), hasSeconds)
 	}
 	if err != nil {
 		return civilTime{}, fmt.Errorf("%.100q %w", text, err)
@@ -146,16 +149,23 @@ func scanDate(text string) (date time.Time, rest string, err error) {
 // scanClock returns the time since midnight. meridiem is "A" for AM, "P" for PM, or empty.
 func scanClock(hour, minute, second, fraction, meridiem string) (time.Duration, error) {
 	h, m, s := atoiOrZero(hour), atoiOrZero(minute), atoiOrZero(second)
-	if minute == "" && meridiem == "" || h > 23 || m > 59 || s > 59 || meridiem != "" && (h < 1 || h > 12) {
+	isBareHour := minute == "" && meridiem == ""
+	outOfRange := h > 23 || m > 59 || s > 59
+	if isBareHour || outOfRange {
 		return 0, errInvalidTime
 	}
 	if meridiem != "" {
+		if h < 1 || h > 12 {
+			return 0, errInvalidTime
+		}
 		h %= 12
 	}
 	if meridiem == "P" {
 		h += 12
 	}
-	return time.Duration(h*3600+m*60+s)*time.Second + time.Duration(atoiOrZero((fraction + "000000000")[:9])), nil
+	seconds := h*3600 + m*60 + s
+	nanoseconds := atoiOrZero((fraction + "000000000")[:9])
+	return time.Duration(seconds)*time.Second + time.Duration(nanoseconds), nil
 }
 
 // scanOffset parses a UTC offset. It rejects offsets below -12:00, because "9:00-17:00" is probably
@@ -189,8 +199,9 @@ func atoiOrZero(digits string) int {
 func (t civilTime) instant() (time.Time, error) {
 	before, fitsBefore := t.withOffsetAt(t.wall.Add(-day))
 	after, fitsAfter := t.withOffsetAt(t.wall.Add(day))
+	occursTwice := fitsBefore && fitsAfter && !before.Equal(after)
 	switch {
-	case fitsBefore && fitsAfter && !before.Equal(after) && !t.dateOnly:
+	case occursTwice && !t.dateOnly:
 		const layout = "2006-01-02 15:04:05 -07:00"
 		return time.Time{}, fmt.Errorf("%.100q occurs twice because the clocks go back: add the offset, as in %s or %s",
 			t.text, before.Format(layout), after.Format(layout))
