@@ -66,17 +66,25 @@ func fromUTF16(body []byte) ([]byte, error) {
 }
 
 func hasBOM(body []byte) bool {
-	return slices.ContainsFunc([]string{"\ufeff", "\xff\xfe", "\xfe\xff", "\x00\x00\xfe\xff"}, func(mark string) bool { return bytes.HasPrefix(body, []byte(mark)) })
+	marks := []string{"\ufeff", "\xff\xfe", "\xfe\xff", "\x00\x00\xfe\xff"}
+	return slices.ContainsFunc(marks, func(mark string) bool { return bytes.HasPrefix(body, []byte(mark)) })
 }
 
 // looksLikeUTF16Or32 reports whether a body begins with two ASCII characters in UTF-16 or UTF-32.
 func looksLikeUTF16Or32(body []byte) bool {
 	const characters = 2
-	for _, form := range []struct{ width, at int }{{2, 0}, {2, 1}, {4, 0}, {4, 3}} {
+	forms := []struct{ width, at int }{
+		{width: 2, at: 0}, // UTF-16LE
+		{width: 2, at: 1}, // UTF-16BE
+		{width: 4, at: 0}, // UTF-32LE
+		{width: 4, at: 3}, // UTF-32BE
+	}
+	for _, form := range forms {
 		matches := len(body) >= characters*form.width && len(body)%form.width == 0
 		for i := 0; matches && i < characters*form.width; i++ {
 			if c := body[i]; i%form.width == form.at {
-				matches = ' ' <= c && c <= '~' || c == '\n' || c == '\r' || c == '\t'
+				isPrintable := ' ' <= c && c <= '~'
+				matches = isPrintable || c == '\n' || c == '\r' || c == '\t'
 			} else {
 				matches = c == 0
 			}

@@ -37,9 +37,11 @@ func parseEncoding(encoding string) (enc contentEncoding) {
 		case word == "utf-16" || word == "utf16":
 			enc.utf16 = true
 		case word == "utf-16le" || word == "utf16le":
-			enc.utf16, enc.bom = true, "\xff\xfe"
+			enc.utf16 = true
+			enc.bom = "\xff\xfe"
 		case word == "utf-16be" || word == "utf16be":
-			enc.utf16, enc.bom = true, "\xfe\xff"
+			enc.utf16 = true
+			enc.bom = "\xfe\xff"
 		case word == "gzip" && enc.compression == "":
 			enc.compression = "gzip"
 		case (word == "deflate" || word == "zlib") && enc.compression == "":
@@ -95,10 +97,17 @@ func sniffCompression(body []byte) string {
 	switch {
 	case bytes.HasPrefix(body, []byte{0x1f, 0x8b, 8}):
 		return "gzip"
-	case len(body) > 2 && body[0]&0x8f == 8 && (int(body[0])<<8|int(body[1]))%31 == 0:
+	case len(body) > 2 && isZlibHeader(body[0], body[1]):
 		return "deflate"
 	}
 	return ""
+}
+
+// isZlibHeader reports whether two bytes are a valid header of a zlib stream.
+func isZlibHeader(method, flags byte) bool {
+	isDeflate := method&0x8f == 8 // with a window of at most 32 KiB
+	checksumMatches := (int(method)<<8|int(flags))%31 == 0
+	return isDeflate && checksumMatches
 }
 
 // decompress decodes a whole body. Publishers send deflate data with or without a zlib header.

@@ -19,7 +19,9 @@ import (
 func Replace(contentType, encoding string, old, body []byte) ([]byte, error) {
 	enc := parseEncoding(encoding)
 	if enc.unknown || enc.utf16 {
-		if IsText(body) && !IsText(old) || json.Valid(body) && !json.Valid(old) {
+		becomesText := IsText(body) && !IsText(old)
+		becomesJSON := json.Valid(body) && !json.Valid(old)
+		if becomesText || becomesJSON {
 			return nil, fmt.Errorf("its content encoding is %q, but the new body is plain text: encode that first", encoding)
 		}
 		return body, nil
@@ -45,7 +47,8 @@ func Replace(contentType, encoding string, old, body []byte) ([]byte, error) {
 // body was valid JSON or the new body has a byte-order mark.
 func normalizeBody(contentType string, enc contentEncoding, old, body []byte) ([]byte, error) {
 	declared := declaresJSON(contentType)
-	if charset := parseEncoding(charsetOf(contentType)); enc.legacyCharset || charset.legacyCharset || charset.utf16 || charset.unknown {
+	charset := parseEncoding(charsetOf(contentType))
+	if enc.legacyCharset || charset.legacyCharset || charset.utf16 || charset.unknown {
 		return body, nil
 	}
 	checked := declared && (json.Valid(old) || hasBOM(body))
