@@ -29,7 +29,9 @@ func escapeControls(text string) string {
 	var b strings.Builder
 	b.Grow(len(text))
 	for _, r := range strings.ReplaceAll(text, "\r\n", "\n") {
-		if unicode.IsControl(r) && r != '\n' && r != '\t' || r > unicode.MaxLatin1 && unicode.Is(unicode.Bidi_Control, r) {
+		isControl := unicode.IsControl(r) && r != '\n' && r != '\t'
+		isBidiControl := r > unicode.MaxLatin1 && unicode.Is(unicode.Bidi_Control, r)
+		if isControl || isBidiControl {
 			fmt.Fprintf(&b, `\u%04x`, r)
 		} else {
 			b.WriteRune(r)
@@ -53,13 +55,18 @@ func escapeFormulas(text string) string {
 			b.WriteByte('\'')
 		}
 		b.WriteRune(r)
-		atStart = r == ';' || r == '\t' || r == '\n' || atStart && (r == '"' || unicode.IsSpace(r) || unicode.Is(unicode.Cf, r))
+		isSeparator := r == ';' || r == '\t' || r == '\n'
+		if isSeparator {
+			atStart = true
+		} else if atStart {
+			atStart = r == '"' || unicode.IsSpace(r) || unicode.Is(unicode.Cf, r)
+		}
 	}
 	return b.String()
 }
 
 func truncateCell(text string) string {
-	units, end := 0, 0
+	var units, end int
 	for i, r := range text {
 		if units <= maxCellLength-len(truncatedSuffix) {
 			end = i

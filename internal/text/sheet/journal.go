@@ -83,5 +83,8 @@ func Holds(w io.Writer, zone *time.Location) *Writer[ops.Hold] {
 
 // HeldKeys is like [Holds], for the results of [ops.Journal.HeldKeys].
 func HeldKeys(w io.Writer, zone *time.Location) *Writer[ops.HeldKey] {
-	return New(w, append([]string{"key"}, holdColumns...), func(k ops.HeldKey) []string { return append([]string{k.Key}, holdCells(k.Hold, zone)...) })
+	heading := append([]string{"key"}, holdColumns...)
+	return New(w, heading, func(k ops.HeldKey) []string {
+		return append([]string{k.Key}, holdCells(k.Hold, zone)...)
+	})
 }

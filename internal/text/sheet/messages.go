@@ -37,21 +37,27 @@ func Failed(w io.Writer, zone *time.Location) *Sorted[*ladder.Delivery] {
 		first, firstZone := Time(f.First, zone)
 		last, lastZone := Time(f.Last, zone)
 		o := OriginOf(d)
-		return slices.Concat([]string{
+		leading := []string{
 			d.MessageId, d.CorrelationId, d.Destination, f.Queue, strconv.Itoa(d.Attempt),
 			first, firstZone, last, lastZone, f.Reason,
-		}, contentCells(d.Headers, d.ContentType, d.ContentEncoding, d.Body), []string{o.Exchange, o.RoutingKey, o.User, o.Died(), f.Key})
+		}
+		contents := contentCells(d.Headers, d.ContentType, d.ContentEncoding, d.Body)
+		trailing := []string{o.Exchange, o.RoutingKey, o.User, o.Died(), f.Key}
+		return slices.Concat(leading, contents, trailing)
 	})
 }
 
 // Parked returns a writer for parked (unroutable) messages, sorted by due time.
 func Parked(w io.Writer, zone *time.Location) *Sorted[ops.Parked] {
 	heading := []string{"message_id", "correlation_id", "destination", "published_for", "due", "due_zone", "exchange"}
+	heading = slices.Concat(heading, contentHeading, []string{"to_exchange", "routing_key"})
 	at := func(p ops.Parked) time.Time { return p.NotBefore }
-	return newSorted(w, slices.Concat(heading, contentHeading, []string{"to_exchange", "routing_key"}), at, func(p ops.Parked) []string {
+	return newSorted(w, heading, at, func(p ops.Parked) []string {
 		due, dueZone := Time(p.NotBefore, zone)
-		return slices.Concat([]string{p.MessageID, p.Message.CorrelationId, p.Destination, p.PublishedFor, due, dueZone, p.Exchange},
-			contentCells(p.Message.Headers, p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body), []string{p.ToExchange, p.Key})
+		leading := []string{p.MessageID, p.Message.CorrelationId, p.Destination, p.PublishedFor, due, dueZone, p.Exchange}
+		contents := contentCells(p.Message.Headers, p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)
+		trailing := []string{p.ToExchange, p.Key}
+		return slices.Concat(leading, contents, trailing)
 	})
 }
 
@@ -62,8 +68,12 @@ func Delayed(w io.Writer, zone *time.Location) *Sorted[ops.Delayed] {
 	return newSorted(w, slices.Concat(heading, contentHeading), at, func(m ops.Delayed) []string {
 		sent, sentZone := Time(m.Sent, zone)
 		due, dueZone := Time(m.NotBefore, zone)
-		return slices.Concat([]string{m.MessageID, m.Message.CorrelationId, m.Destination, m.ToExchange, m.Queue, strconv.Itoa(m.Attempt), sent, sentZone, due, dueZone},
-			contentCells(m.Message.Headers, m.Message.ContentType, m.Message.ContentEncoding, m.Message.Body))
+		leading := []string{
+			m.MessageID, m.Message.CorrelationId, m.Destination, m.ToExchange, m.Queue, strconv.Itoa(m.Attempt),
+			sent, sentZone, due, dueZone,
+		}
+		contents := contentCells(m.Message.Headers, m.Message.ContentType, m.Message.ContentEncoding, m.Message.Body)
+		return slices.Concat(leading, contents)
 	})
 }
 

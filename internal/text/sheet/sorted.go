@@ -44,7 +44,8 @@ func (s *sorter) add(at time.Time, text []byte) error {
 	if at.IsZero() {
 		l.At = math.MaxInt64
 	}
-	s.lines, s.size = append(s.lines, l), s.size+len(text)
+	s.lines = append(s.lines, l)
+	s.size += len(text)
 	if s.size < spillThreshold {
 		return nil
 	}
@@ -75,7 +76,9 @@ func (s *sorter) spill() (err error) {
 		return err
 	}
 	end, err := s.file.Seek(0, io.SeekCurrent)
-	s.lines, s.size, s.runEnds = nil, 0, append(s.runEnds, end)
+	s.lines = nil
+	s.size = 0
+	s.runEnds = append(s.runEnds, end)
 	return err
 }
 
@@ -88,20 +91,23 @@ type sortedRun struct {
 // runs returns a sortedRun for the lines in memory, and another for each batch in the file.
 func (s *sorter) runs() []sortedRun {
 	slices.SortFunc(s.lines, line.compare)
-	runs := []sortedRun{{next: func() (l line, err error) {
+	nextInMemory := func() (l line, err error) {
 		if len(s.lines) == 0 {
 			return l, io.EOF
 		}
 		l, s.lines = s.lines[0], s.lines[1:]
 		return l, nil
-	}}}
+	}
+	runs := []sortedRun{{next: nextInMemory}}
 	var start int64
 	for _, end := range s.runEnds {
 		decoder := gob.NewDecoder(io.NewSectionReader(s.file, start, end-start))
-		runs, start = append(runs, sortedRun{next: func() (l line, err error) {
+		nextInFile := func() (l line, err error) {
 			err = decoder.Decode(&l)
 			return l, err
-		}}), end
+		}
+		runs = append(runs, sortedRun{next: nextInFile})
+		start = end
 	}
 	return runs
 }
