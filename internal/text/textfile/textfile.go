@@ -25,7 +25,8 @@ func Decode(file []byte) ([]byte, error) {
 	}
 	for i := 0; i < len(file); {
 		r, size := utf8.DecodeRune(file[i:])
-		if r == 0 || r == utf8.RuneError && size == 1 { // a NUL suggests UTF-32
+		isInvalid := r == utf8.RuneError && size == 1
+		if r == 0 || isInvalid { // a NUL suggests UTF-32
 			return nil, fmt.Errorf("line %d: %w", Line(file, i), ErrEncoding)
 		}
 		i += size
@@ -54,8 +55,11 @@ func NewReader(in io.Reader) (io.Reader, error) {
 // detectByteOrder returns the byte order of UTF-16 text, or nil for other text. Two bytes are
 // enough, because JSON begins with a byte-order mark or an ASCII character.
 func detectByteOrder(start []byte) binary.ByteOrder {
+	if len(start) < 2 {
+		return nil
+	}
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-		if len(start) >= 2 && (order.Uint16(start) == '\ufeff' || order.Uint16(start) < utf8.RuneSelf) {
+		if first := order.Uint16(start); first == '\ufeff' || first < utf8.RuneSelf {
 			return order
 		}
 	}
@@ -72,7 +76,8 @@ const surrogatePairBytes = 4
 
 // Read blocks for the first character only. After that, it converts only buffered input.
 func (u *utf16Reader) Read(into []byte) (int, error) {
-	for u.out.Len() == 0 || u.out.Len() < len(into) && u.in.Buffered() >= surrogatePairBytes {
+	canAddMore := func() bool { return u.out.Len() < len(into) && u.in.Buffered() >= surrogatePairBytes }
+	for u.out.Len() == 0 || canAddMore() {
 		if err := u.convertRune(); err != nil {
 			return 0, err
 		}
