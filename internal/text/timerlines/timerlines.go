@@ -46,7 +46,8 @@ func Read(in io.Reader, maxBytes int, now time.Time, fn func(Timer) error) error
 		case lineOf[t.Key] > 0:
 			return fmt.Errorf("the key %q is also on line %d: each timer needs another key", t.Key, lineOf[t.Key])
 		}
-		t.Line, lineOf[t.Key] = number, number
+		t.Line = number
+		lineOf[t.Key] = number
 		return fn(t)
 	})
 	if err == nil && len(lineOf) == 0 { // empty input can mean that an earlier command in a shell pipeline failed
@@ -67,7 +68,8 @@ func eachLine(in io.Reader, maxBytes int, fn func(number int, line []byte) error
 	}
 	lines := bufio.NewScanner(text)
 	lines.Buffer(nil, maxLineBytes)
-	number, size := 1, 0
+	number := 1
+	size := 0
 	// Check Err too, because after a read error Scan still returns the incomplete last line.
 	for ; lines.Scan() && lines.Err() == nil; number++ {
 		size += len(lines.Bytes()) + 1
@@ -102,7 +104,8 @@ func parseTimer(line []byte, now time.Time) (t Timer, err error) {
 		case name == "key" && value[0] != '"':
 			t.Key, err = parseNumberKey(value)
 		case name == "body" && (value[0] == '{' || value[0] == '['):
-			body, bodyType = string(value), "application/json"
+			body = string(value)
+			bodyType = "application/json"
 		case name == "body" && value[0] != '"':
 			return fmt.Errorf("body %.100s: must be text in double quotes, an object or an array", value)
 		default:
@@ -126,10 +129,12 @@ func parseTimer(line []byte, now time.Time) (t Timer, err error) {
 			return t, fmt.Errorf("delay %w", err)
 		}
 	}
-	if t.Delay < 0 || at != "" && t.At.Before(now) {
+	timeHasPassed := at != "" && t.At.Before(now)
+	if t.Delay < 0 || timeHasPassed {
 		return t, fmt.Errorf(`%.100q is in the past: use "delay": "0s" to send the message now`, cmp.Or(at, delay))
 	}
-	t.Body, t.ContentType = []byte(body), cmp.Or(t.ContentType, bodyType)
+	t.Body = []byte(body)
+	t.ContentType = cmp.Or(t.ContentType, bodyType)
 	return t, nil
 }
 
@@ -190,7 +195,8 @@ func eachField(object []byte, fn func(name string, value json.RawMessage) error)
 	if err := json.Unmarshal(object, new(json.RawMessage)); err != nil {
 		return fmt.Errorf("%w: each line must be one complete JSON object", err)
 	}
-	d, seen := json.NewDecoder(bytes.NewReader(object)), map[string]bool{}
+	seen := map[string]bool{}
+	d := json.NewDecoder(bytes.NewReader(object))
 	_, _ = d.Token() // skip the opening brace; the object is known to be valid
 	for d.More() {
 		token, _ := d.Token()
