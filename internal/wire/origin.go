@@ -45,7 +45,9 @@ const maxListLength = 16
 
 // SetRoute records the exchange and the routing keys with which a message arrived.
 func (o *Origin) SetRoute(exchange, key string, headers amqp.Table) {
-	o.Routed, o.Exchange, o.RoutingKey = true, exchange, key
+	o.Routed = true
+	o.Exchange = exchange
+	o.RoutingKey = key
 	if cc := parseKeys(headers["CC"]); cc != nil {
 		o.CC = cc
 	}
@@ -97,7 +99,8 @@ func (o *Origin) AddDeaths(later []Death) {
 func (o *Origin) AddTo(headers amqp.Table) {
 	t := amqp.Table{}
 	if o.Routed {
-		t["exchange"], t["routing-key"] = o.Exchange, o.RoutingKey
+		t["exchange"] = o.Exchange
+		t["routing-key"] = o.RoutingKey
 	}
 	if len(o.CC) > 0 {
 		t["cc"] = Array(o.CC)
@@ -106,7 +109,8 @@ func (o *Origin) AddTo(headers amqp.Table) {
 		t["priority"] = int64(o.Priority)
 	}
 	if o.User != "" {
-		t["user"], t["proof"] = o.User, o.Proof
+		t["user"] = o.User
+		t["proof"] = o.Proof
 	}
 	if len(o.Deaths) > 0 {
 		deaths := make([]any, len(o.Deaths))
@@ -174,7 +178,13 @@ func parseDeaths(value any) []Death {
 
 // Table returns d as a record of x-death.
 func (d Death) Table() amqp.Table {
-	t := amqp.Table{"queue": d.Queue, "reason": d.Reason, "exchange": d.Exchange, "routing-keys": Array(d.RoutingKeys), "count": int64(d.Count)}
+	t := amqp.Table{
+		"queue":        d.Queue,
+		"reason":       d.Reason,
+		"exchange":     d.Exchange,
+		"routing-keys": Array(d.RoutingKeys),
+		"count":        int64(d.Count),
+	}
 	if !d.Time.IsZero() {
 		t["time"] = d.Time
 	}

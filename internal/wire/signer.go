@@ -90,8 +90,11 @@ func (s Signer) Verify(o *Origin, d *amqp.Delivery) bool {
 // isVolatileHeader reports whether a header can differ between attempts, and so must not be signed.
 // RabbitMQ can be configured to set timestamp_in_ms and x-routed-by at each publish.
 func isVolatileHeader(name string) bool {
-	return IsReserved(name) || IsBrokerHeader(name) || strings.HasPrefix(name, "NServiceBus.") ||
-		name == "CC" || name == "timestamp_in_ms" || name == "x-routed-by"
+	switch name {
+	case "CC", "timestamp_in_ms", "x-routed-by":
+		return true
+	}
+	return IsReserved(name) || IsBrokerHeader(name) || strings.HasPrefix(name, "NServiceBus.")
 }
 
 // writeCanonical writes an unambiguous encoding of value that is the same on every machine.
