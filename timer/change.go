@@ -114,7 +114,8 @@ func (p postgres) SetDue(ctx context.Context, db DB, destination, key string, du
 // timers that are being sent, with the query countOutbox, and adds them to TooLate.
 func (p postgres) execChange(ctx context.Context, db DB, statement, countOutbox, destination, key string, more ...any) (Changes, error) {
 	var c Changes
-	if err := p.queryRow(ctx, db, statement, append([]any{destination, key}, more...)...).Scan(&c.Changed, &c.TooLate); err != nil {
+	args := append([]any{destination, key}, more...)
+	if err := p.queryRow(ctx, db, statement, args...).Scan(&c.Changed, &c.TooLate); err != nil {
 		return Changes{}, err
 	}
 	return p.addTooLate(ctx, db, c, countOutbox, destination, key)

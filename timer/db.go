@@ -89,7 +89,11 @@ func ignoreNoRows(err error) error {
 
 // withHint adds a hint to the error for a missing table, column or permission, or a mangled URL.
 func (t *Timers) withHint(err error) error {
-	const undefinedTable, undefinedColumn, insufficientPrivilege = "42P01", "42703", "42501"
+	const (
+		undefinedTable        = "42P01"
+		undefinedColumn       = "42703"
+		insufficientPrivilege = "42501"
+	)
 	switch sqlState(err) {
 	case insufficientPrivilege:
 		return fmt.Errorf("ladder: the user needs SELECT, INSERT, UPDATE and DELETE on all tables in schema %q, also on those that Migrate has added: %w", t.config.Schema, err)
@@ -118,7 +122,9 @@ func isMisparsed(err error) bool {
 		}
 		return redact.MangledDatabase(c.User, c.Database, hosts, c.RuntimeParams)
 	case *pgconn.ConnectionError: // from pgxpool.New2; an error in the URL has no host, and can quote any part
-		return (failed.Info.Host == "" && strings.Contains(failed.Error(), `"`)) || redact.MangledDatabase(failed.Info.User, failed.Info.Database, []string{failed.Info.Host}, nil)
+		info := failed.Info
+		quotesURL := info.Host == "" && strings.Contains(failed.Error(), `"`)
+		return quotesURL || redact.MangledDatabase(info.User, info.Database, []string{info.Host}, nil)
 	case interface{ Unwrap() []error }:
 		return slices.ContainsFunc(failed.Unwrap(), isMisparsed)
 	}

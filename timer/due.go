@@ -151,8 +151,12 @@ func (p postgres) DuePage(ctx context.Context, db DB, filter Filter, options Due
 	var later, content string
 	timers, outbox := filter.conditions(&args)
 	if e := options.After; !e.Due.IsZero() {
+		due := args.addTime(e.Due)
+		destination := args.add(e.Destination, "text")
+		key := args.add(e.Key, "text")
+		id := args.add(e.MessageID, "text")
 		later = fmt.Sprintf(` AND due >= %[1]s AND (due > %[1]s OR (destination, key, message_id::text COLLATE "C") > (%s, %s, %s))`,
-			args.addTime(e.Due), args.add(e.Destination, "text"), args.add(e.Key, "text"), args.add(e.MessageID, "text"))
+			due, destination, key, id)
 	}
 	if options.BodyBytes > 0 {
 		content = `, content_type, ` + textHeadersSQL + `, encode(substr(body, 1, least(` + args.add(options.BodyBytes, "bigint") + `, octet_length(body))::int), 'base64') AS body`

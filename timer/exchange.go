@@ -57,7 +57,9 @@ func checkRoute(destination string) error {
 	if err := inside.Of(largestLadder).CheckExchange(largestLadder, exchange); err != nil {
 		return fmt.Errorf("%w: %w", ladder.ErrInvalidDestination, err)
 	}
-	if words := strings.Split(routingKey, "."); len(routingKey) > maxKeyBytes || len(words) > largestLadder.Config().Levels || slices.Contains(words, "*") {
+	words := strings.Split(routingKey, ".")
+	tooLong := len(routingKey) > maxKeyBytes || len(words) > largestLadder.Config().Levels
+	if tooLong || slices.Contains(words, "*") {
 		return fmt.Errorf(`%w: routing key %.300q: must have at most %d bytes, no more words than the ladder has levels, and no word "*"`, ladder.ErrInvalidDestination, routingKey, maxKeyBytes)
 	}
 	return nil

@@ -107,15 +107,27 @@ func (f *Forecast) findFirstRuns(stored storage.Upcoming, filter Filter) (groups
 			if g.next.Before(filter.Since) {
 				g.advance(filter.Since.Add(-1), stored.Now)
 			}
-			known[id], groups = g, append(groups, g)
+			known[id] = g
+			groups = append(groups, g)
 		}
 		g.size++
-		if g.runsBefore(filter.Until) || filter.Until.IsZero() && !g.next.IsZero() {
-			f.First = append(f.First, Run{s.Destination, s.Key, s.Cron, s.Zone, g.next.UTC()})
+		runsInOpenPeriod := filter.Until.IsZero() && !g.next.IsZero()
+		if g.runsBefore(filter.Until) || runsInOpenPeriod {
+			f.First = append(f.First, Run{
+				Destination: s.Destination,
+				Key:         s.Key,
+				Cron:        s.Cron,
+				Zone:        s.Zone,
+				Due:         g.next.UTC(),
+			})
 		}
 	}
 	slices.SortFunc(f.First, func(a, b Run) int {
-		return cmp.Or(a.Due.Compare(b.Due), strings.Compare(a.Destination, b.Destination), strings.Compare(a.Key, b.Key))
+		return cmp.Or(
+			a.Due.Compare(b.Due),
+			strings.Compare(a.Destination, b.Destination),
+			strings.Compare(a.Key, b.Key),
+		)
 	})
 	return groups
 }

@@ -29,12 +29,14 @@ func newExtraPool(ctx context.Context, shared *pgxpool.Config) (*pgxpool.Pool, e
 	config := shared.Copy()
 	if o := config.New2Options; o != nil { // NewWithConfig would panic
 		o.MaxConns = 1
-		o.MinConns, o.MinIdleConns = new(int32), new(int32)
+		o.MinConns = new(int32)
+		o.MinIdleConns = new(int32)
 		o.MaxConnIdleTime = new(reserveIdleTimeout)
 		return pgxpool.New2(ctx, config.ConnString(), *o)
 	}
 	config.MaxConns = 1
-	config.MinConns, config.MinIdleConns = 0, 0
+	config.MinConns = 0
+	config.MinIdleConns = 0
 	config.MaxConnIdleTime = reserveIdleTimeout
 	return pgxpool.NewWithConfig(ctx, config)
 }
@@ -90,7 +92,8 @@ func (p *relayPool) acquireReserve(ctx context.Context) (_ *pgxpool.Conn, fullEr
 		case ctx.Err() == nil:
 			// Include only the error's text. If the error were wrapped, Relay.Run could see the
 			// SQLSTATE, treat the failure as permanent, and stop.
-			fullErr, wait = fullPoolError(stat, "was refused ("+err.Error()+")"), time.Second
+			fullErr = fullPoolError(stat, "was refused ("+err.Error()+")")
+			wait = time.Second
 		case fullErr == nil:
 			fullErr = fullPoolError(stat, "is busy or does not answer")
 		}

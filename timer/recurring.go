@@ -121,8 +121,15 @@ func (t *Timers) checkRecurring(r Recurring) (storage.Recurring, error) {
 	}
 	times, err := parseSchedule(r.Cron, r.Zone)
 	return storage.Recurring{
-		Destination: r.Destination, Key: r.Key, Cron: r.Cron, Zone: r.Zone, Times: times, SkipLateMicros: r.SkipLate.Microseconds(),
-		ContentType: r.ContentType, Headers: headers, Body: r.Body,
+		Destination:    r.Destination,
+		Key:            r.Key,
+		Cron:           r.Cron,
+		Zone:           r.Zone,
+		Times:          times,
+		SkipLateMicros: r.SkipLate.Microseconds(),
+		ContentType:    r.ContentType,
+		Headers:        headers,
+		Body:           r.Body,
 	}, err
 }
 
@@ -367,7 +374,8 @@ func (t *Timers) checkSync(prefix string, schedules []Recurring) ([]storage.Recu
 		if err != nil {
 			return nil, fmt.Errorf("%w (schedule %d, key %.300q)", err, i, s.Key)
 		}
-		records[i], indexes[name] = r, i
+		records[i] = r
+		indexes[name] = i
 	}
 	return records, nil
 }

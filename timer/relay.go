@@ -51,8 +51,11 @@ func (t *Timers) NewRelay(pool *pgxpool.Pool, publisher *ladder.Publisher, confi
 		return nil, err
 	}
 	return &Relay{
-		timers: t, sharedPool: pool, publisher: publisher,
-		logger: cmp.Or(config.Logger, slog.Default()), observer: cmp.Or[Observer](config.Observer, NopObserver{}),
+		timers:     t,
+		sharedPool: pool,
+		publisher:  publisher,
+		logger:     cmp.Or(config.Logger, slog.Default()),
+		observer:   cmp.Or[Observer](config.Observer, NopObserver{}),
 	}, nil
 }
 
@@ -125,7 +128,13 @@ func (r *Relay) Run(ctx context.Context) error {
 	}
 	defer reserve.Close()
 	pool := &relayPool{shared: r.sharedPool, reserve: reserve}
-	running := &Relay{timers: r.timers, pool: pool, publisher: r.publisher, logger: r.logger, observer: r.observer}
+	running := &Relay{
+		timers:    r.timers,
+		pool:      pool,
+		publisher: r.publisher,
+		logger:    r.logger,
+		observer:  r.observer,
+	}
 	return running.run(ctx)
 }
 

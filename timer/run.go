@@ -38,7 +38,8 @@ func dueRun(times cron.Schedule, skipLate time.Duration, start *time.Time, due, 
 	next := times.Next(now)
 	r = run{due: due, from: due, until: next, next: next}
 	if earliest := now.Add(-skipLate); skipLate > 0 && due.Before(earliest) {
-		r.due, skipped = times.Next(earliest.Add(-1)), true
+		skipped = true
+		r.due = times.Next(earliest.Add(-1))
 		r.from = r.due
 	}
 	if start != nil && (!skipped || start.After(r.from)) {
@@ -62,8 +63,11 @@ func (r run) key(schedule string) string { return schedule + "@" + r.due.UTC().F
 func (r run) headers(schedule string) map[string]string {
 	zone := r.next.Location()
 	return map[string]string{
-		headerKey: schedule, headerZone: zone.String(), headerDue: r.due.In(zone).Format(time.RFC3339),
-		headerSpanFrom: r.from.In(zone).Format(time.RFC3339), headerSpanUntil: r.until.In(zone).Format(time.RFC3339),
+		headerKey:       schedule,
+		headerZone:      zone.String(),
+		headerDue:       r.due.In(zone).Format(time.RFC3339),
+		headerSpanFrom:  r.from.In(zone).Format(time.RFC3339),
+		headerSpanUntil: r.until.In(zone).Format(time.RFC3339),
 	}
 }
 

@@ -69,9 +69,12 @@ func (d *dueSchedules) add(destination, key string, r run, skipped bool) {
 	if skipped {
 		d.skipped = append(d.skipped, len(d.keys))
 	}
-	d.destinations, d.keys = append(d.destinations, destination), append(d.keys, key)
-	d.runKeys, d.headers = append(d.runKeys, r.key(key)), append(d.headers, r.headersJSON(key))
-	d.due, d.next = append(d.due, r.due), append(d.next, r.next)
+	d.destinations = append(d.destinations, destination)
+	d.keys = append(d.keys, key)
+	d.runKeys = append(d.runKeys, r.key(key))
+	d.headers = append(d.headers, r.headersJSON(key))
+	d.due = append(d.due, r.due)
+	d.next = append(d.next, r.next)
 }
 
 // untilNextRun returns the time until the next run is due, or pollInterval if there is none.
@@ -104,7 +107,10 @@ func (s *scheduler) claim(ctx context.Context, d *dispatcher, gotRow func()) (ba
 		rows, err := tx.Query(ctx, s.timers.inSchema(claimRunsSQL), due.destinations, due.keys, due.runKeys, due.headers, due.due, due.next)
 		if err == nil {
 			var destination, key, id string
-			_, err = pgx.ForEachRow(rows, []any{&destination, &key, &id}, func() error { runs.add(destination, key, id); return nil })
+			_, err = pgx.ForEachRow(rows, []any{&destination, &key, &id}, func() error {
+				runs.add(destination, key, id)
+				return nil
+			})
 		}
 		return err
 	})
@@ -137,7 +143,8 @@ func (s *scheduler) lockDue(ctx context.Context, tx pgx.Tx, congested []string) 
 		start                              *time.Time
 		next, now                          time.Time
 	)
-	_, err = pgx.ForEachRow(rows, []any{&destination, &key, &expression, &zone, &skipLate, &start, &next, &now}, func() error {
+	columns := []any{&destination, &key, &expression, &zone, &skipLate, &start, &next, &now}
+	_, err = pgx.ForEachRow(rows, columns, func() error {
 		times, err := parseSchedule(expression, zone)
 		if err != nil {
 			s.ignoreUnparsable(ctx, zone+" "+expression, "destination", destination, "key", key, "error", err)

@@ -63,7 +63,8 @@ func (t *Timers) measure(ctx context.Context, db DB) (s measurement, err error) 
 		var active, stopped *float64
 		columns := append([]any{&now, &active, &stopped}, counts...)
 		err := t.queryRow(ctx, db, statement).Scan(columns...)
-		s.Overdue, s.stoppedLateness = max(s.Overdue, lateness(active, now)), max(s.stoppedLateness, lateness(stopped, now))
+		s.Overdue = max(s.Overdue, lateness(active, now))
+		s.stoppedLateness = max(s.stoppedLateness, lateness(stopped, now))
 		return err
 	}
 	if err := add(timersStatusSQL, &s.Unsendable, &s.BackingOff); err != nil {
@@ -134,7 +135,8 @@ func (m *monitor) measure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m.status, m.measuredAt = status, time.Now()
+	m.status = status
+	m.measuredAt = time.Now()
 	switch {
 	case status.canUpdate || !status.hasData:
 		m.deniedSince = time.Time{}
