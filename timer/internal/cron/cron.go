@@ -69,7 +69,8 @@ func (s Schedule) Next(after time.Time) time.Time {
 // at the point where a zone's list of transitions ends and its recurring rule takes over.
 func (s Schedule) estimateNext(from int64) int64 {
 	begin := from - secondsPerDay
-	before, after := s.offset(begin), s.offset(from+secondsPerDay)
+	before := s.offset(begin)
+	after := s.offset(from + secondsPerDay)
 	if before == after {
 		return s.nextAtOffset(from, after)
 	}
@@ -107,13 +108,18 @@ func (s Schedule) nextAtOffset(from, offset int64) int64 {
 		hour, minute, second := clock.Clock()
 		switch {
 		case !s.months.has(int(month)):
-			month, day, hour, minute, second = month+1, 1, 0, 0, 0
+			month++
+			day = 1
+			hour, minute, second = 0, 0, 0
 		case !s.matchesDate(date{day, int(clock.Weekday()), monthLength(year, month)}):
-			day, hour, minute, second = day+1, 0, 0, 0
+			day++
+			hour, minute, second = 0, 0, 0
 		case !s.hours.has(hour):
-			hour, minute, second = s.hours.nextMember(hour, 24), 0, 0
+			hour = s.hours.nextMember(hour, 24)
+			minute, second = 0, 0
 		case !s.minutes.has(minute):
-			minute, second = s.minutes.nextMember(minute, 60), 0
+			minute = s.minutes.nextMember(minute, 60)
+			second = 0
 		case !s.seconds.has(second):
 			second = s.seconds.nextMember(second, 60)
 		default:

@@ -27,8 +27,15 @@ func (s Schedule) matchesDate(d date) bool {
 // matchesAnyDate reports whether the schedule ever runs. It tries each month with each starting
 // weekday, in a leap year and in a common year. All these combinations occur within 40 years.
 func (s Schedule) matchesAnyDate() bool {
+	const (
+		leapYear   = 2000
+		commonYear = 2001
+	)
 	for month := time.January; month <= time.December; month++ {
-		if s.months.has(int(month)) && (s.matchesAnyDay(monthLength(2000, month)) || s.matchesAnyDay(monthLength(2001, month))) {
+		if !s.months.has(int(month)) {
+			continue
+		}
+		if s.matchesAnyDay(monthLength(leapYear, month)) || s.matchesAnyDay(monthLength(commonYear, month)) {
 			return true
 		}
 	}
@@ -50,7 +57,10 @@ func (s Schedule) matchesAnyDay(last int) bool {
 type daySet struct{ fromStart, fromEnd bitSet }
 
 func (s daySet) has(day, last int) bool {
-	return 1 <= day && day <= last && (s.fromStart.has(day) || s.fromEnd.has(last-day))
+	if day < 1 || day > last {
+		return false
+	}
+	return s.fromStart.has(day) || s.fromEnd.has(last-day)
 }
 
 // days is the parsed day-of-month field.
@@ -62,16 +72,23 @@ type days struct {
 }
 
 func (s days) match(d date) bool {
+	if s.has(d.day, d.lastDay) {
+		return true
+	}
 	near := func(shift int) bool { return s.nearestWorkday.has(d.day+shift, d.lastDay) }
 	switch time.Weekday(d.weekday) {
 	case time.Saturday, time.Sunday:
-		return s.has(d.day, d.lastDay)
+		return false
 	case time.Friday:
-		return s.has(d.day, d.lastDay) || near(0) || near(1) || d.day+2 == d.lastDay && near(2)
+		// A Sunday that ends the month moves back to Friday.
+		replacesSunday := d.day+2 == d.lastDay && near(2)
+		return near(0) || near(1) || replacesSunday
 	case time.Monday:
-		return s.has(d.day, d.lastDay) || near(0) || near(-1) || d.day-2 == 1 && near(-2)
+		// A Saturday that begins the month moves on to Monday.
+		replacesSaturday := d.day-2 == 1 && near(-2)
+		return near(0) || near(-1) || replacesSaturday
 	default:
-		return s.has(d.day, d.lastDay) || near(0)
+		return near(0)
 	}
 }
 
@@ -116,7 +133,12 @@ const (
 )
 
 func (s weekdays) match(d date) bool {
-	return bitSet(s).has((d.day-1)/7*7+d.weekday) || d.day+7 > d.lastDay && bitSet(s).has(lastWeek*7+d.weekday)
+	week := (d.day - 1) / 7
+	if bitSet(s).has(week*7 + d.weekday) {
+		return true
+	}
+	inLastWeek := d.day+7 > d.lastDay
+	return inLastWeek && bitSet(s).has(lastWeek*7+d.weekday)
 }
 
 // adder returns a function that adds a list item to s. The item is a value, a range, or has a form
@@ -153,7 +175,8 @@ func (s weekdays) String() string {
 	var items []string
 	for i := range 7 {
 		weekday := (i + 1) % 7 // from Monday on
-		name, weeks := weekdayField.names[weekday][:3], bitSet(s)>>weekday
+		name := weekdayField.names[weekday][:3]
+		weeks := bitSet(s) >> weekday
 		if weeks&allWeeks == allWeeks {
 			items = append(items, name)
 			continue

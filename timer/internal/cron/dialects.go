@@ -18,7 +18,10 @@ var (
 // expression that is valid in crontab(5) always passes, and has crontab's meaning. The argument
 // prefixed says whether the expression began with a zone, such as CRON_TZ=UTC.
 func (s Schedule) checkAmbiguity(words []string, prefixed bool) error {
-	day, weekday, seconds := words[len(words)-3], words[len(words)-1], len(words) == 6
+	day := words[len(words)-3]
+	month := words[len(words)-2]
+	weekday := words[len(words)-1]
+	seconds := len(words) == 6
 	differs := func(f field, theirs, ours string) error {
 		var other weekdays
 		if readable := f.forEachItem(weekday, other.adder(f)) == nil; !readable || other == s.weekdays {
@@ -39,7 +42,8 @@ func (s Schedule) checkAmbiguity(words []string, prefixed bool) error {
 	if weekOrDayPattern.MatchString(weekday) {
 		return invalidError(weekdayField.name, weekday, errors.New("a number after the comma can mean a week or a weekday; write each item in full, such as MON#2,MON#4 or MON#2,THU"))
 	}
-	if month := words[len(words)-2]; seconds && day == "*" && weekday == "*" && weekdayNumbersPattern.MatchString(month) {
+	everyDay := day == "*" && weekday == "*"
+	if seconds && everyDay && weekdayNumbersPattern.MatchString(month) {
 		if _, err := parseFields(words[:5]); err == nil {
 			return fmt.Errorf("%s means months if the 6 fields begin with a second, as in Spring, but weekdays if they end in a year, as in AWS; "+
 				"write months as names, such as JAN, or leave out the year and write weekdays as names, such as MON", quote(month))
@@ -95,8 +99,10 @@ func withDialectHint(words []string, err error) error {
 	if weekday := words[len(words)-2]; strings.ContainsAny(weekday[:1], "1234567") {
 		advice += "; write the weekday as a name, because 1 is Sunday there and Monday here"
 	}
+	hasAWSWildcards := last == "*" && (words[2] == "?" || words[4] == "?")
+	endsInYear := yearPattern.MatchString(last) || hasAWSWildcards
 	switch {
-	case len(words) == 6 && (yearPattern.MatchString(last) || last == "*" && (words[2] == "?" || words[4] == "?")):
+	case len(words) == 6 && endsInYear:
 		return fmt.Errorf("6 fields begin with a second here, as in Spring, but these end in a year, as in AWS; %s", advice)
 	case len(words) == 7 && strings.Trim(last, "0123456789*,/-") == "":
 		return fmt.Errorf("7 fields begin with a second and end in a year, as in Quartz; %s", advice)

@@ -34,7 +34,8 @@ func (g interval) atOrAfter(at int64) int64 {
 
 // parseInterval parses the words after @every, such as "2w from 2027-01-04 09:00".
 func parseInterval(words []string, zone *time.Location) (g interval, err error) {
-	if len(words) == 0 || len(words) > 1 && !strings.EqualFold(words[1], "from") {
+	unexpectedWord := len(words) > 1 && !strings.EqualFold(words[1], "from")
+	if len(words) == 0 || unexpectedWord {
 		return g, errors.New(`must be written like "@every 1h30m", or like "@every 2w from 2027-01-04 09:00"`)
 	}
 	if g.step, g.isWallClock, err = parseLength(words[0]); err != nil {
@@ -99,7 +100,12 @@ func parseLength(word string) (seconds int64, isWallClock bool, err error) {
 func parseFirstRun(text string) (time.Time, error) {
 	spaced := strings.Replace(strings.ToUpper(text), "T", " ", 1)
 	for _, layout := range []string{time.DateOnly, "2006-01-02 15:04", time.DateTime} {
-		if first, err := time.Parse(layout, spaced); err == nil && first.Nanosecond() == 0 && first.Year() >= 1970 && first.Year() < 3000 {
+		first, err := time.Parse(layout, spaced)
+		if err != nil {
+			continue
+		}
+		inRange := first.Year() >= 1970 && first.Year() < 3000
+		if inRange && first.Nanosecond() == 0 {
 			return first, nil
 		}
 	}
