@@ -32,7 +32,14 @@ func (m *memory) TimerPage(ctx context.Context, _ timer.DB, destination string, 
 }
 
 func (r *row) entry() timer.Entry {
-	return timer.Entry{Key: r.key, MessageID: r.id, Due: r.due, Attempts: r.attempts, Error: r.lastError, Unsendable: r.unsendable}
+	return timer.Entry{
+		Key:        r.key,
+		MessageID:  r.id,
+		Due:        r.due,
+		Attempts:   r.attempts,
+		Error:      r.lastError,
+		Unsendable: r.unsendable,
+	}
 }
 
 func (m *memory) SchedulePage(ctx context.Context, _ timer.DB, destination string, options timer.ListOptions) ([]timer.ScheduleEntry, time.Time, error) {
@@ -41,7 +48,12 @@ func (m *memory) SchedulePage(ctx context.Context, _ timer.DB, destination strin
 		for r := range page(&m.schedules, destination, options) {
 			s := r.schedule
 			entries = append(entries, timer.ScheduleEntry{
-				Key: r.key, Cron: s.cron, Zone: s.zone, SkipLate: s.skipLate, Paused: s.paused, Next: []time.Time{r.due},
+				Key:      r.key,
+				Cron:     s.cron,
+				Zone:     s.zone,
+				SkipLate: s.skipLate,
+				Paused:   s.paused,
+				Next:     []time.Time{r.due},
 			})
 		}
 		return entries, nil
@@ -52,18 +64,24 @@ func (m *memory) SchedulePage(ctx context.Context, _ timer.DB, destination strin
 // page returns the rows that the options select. Rows with the same key stay on one page.
 func page(x *index, destination string, o timer.ListOptions) iter.Seq[*row] {
 	return func(yield func(*row) bool) {
-		n, last := 0, ""
+		var n int
+		var last string
 		for r := range withPrefix(x, destination, o.Prefix, o.After) {
 			if n >= o.Limit && r.key != last {
 				return
 			}
-			if r.key == o.After || o.Unsendable && !r.unsendable || !containsFold(r.key, o.Contains) {
+			if r.key == o.After || !containsFold(r.key, o.Contains) {
+				continue
+			}
+			if o.Unsendable && !r.unsendable {
 				continue
 			}
 			if o.Stopped && !r.schedule.paused && time.Since(r.due) <= time.Minute {
 				continue
 			}
-			if n, last = n+1, r.key; !yield(r) {
+			n++
+			last = r.key
+			if !yield(r) {
 				return
 			}
 		}
@@ -147,12 +165,20 @@ func (r *row) dueBefore(until time.Time) bool { return until.IsZero() || r.due.B
 
 func (m *memory) filterTimers(f timer.Filter) []*row {
 	return slices.DeleteFunc(filterByName(&m.timers, f), func(r *row) bool {
-		return r.due.Before(f.Since) || !r.dueBefore(f.Until) || f.Unsendable && !r.unsendable
+		if f.Unsendable && !r.unsendable {
+			return true
+		}
+		return r.due.Before(f.Since) || !r.dueBefore(f.Until)
 	})
 }
 
 func compareByDue(a, b *row) int {
-	return cmp.Or(a.due.Compare(b.due), strings.Compare(a.destination, b.destination), strings.Compare(a.key, b.key), strings.Compare(a.id, b.id))
+	return cmp.Or(
+		a.due.Compare(b.due),
+		strings.Compare(a.destination, b.destination),
+		strings.Compare(a.key, b.key),
+		strings.Compare(a.id, b.id),
+	)
 }
 
 func (m *memory) DuePage(ctx context.Context, _ timer.DB, f timer.Filter, o timer.DueOptions) ([]timer.DueEntry, error) {
@@ -164,7 +190,9 @@ func (m *memory) DuePage(ctx context.Context, _ timer.DB, f timer.Filter, o time
 		for _, r := range rows[:min(len(rows), o.Limit)] {
 			e := timer.DueEntry{Destination: r.destination, Entry: r.entry(), Size: len(r.body)}
 			if o.BodyBytes > 0 {
-				e.ContentType, e.Headers, e.Body = r.contentType, maps.Clone(r.headers), bytes.Clone(r.body[:min(len(r.body), o.BodyBytes)])
+				e.ContentType = r.contentType
+				e.Headers = maps.Clone(r.headers)
+				e.Body = bytes.Clone(r.body[:min(len(r.body), o.BodyBytes)])
 			}
 			entries = append(entries, e)
 		}
@@ -189,7 +217,13 @@ func (m *memory) Upcoming(ctx context.Context, _ timer.DB, f timer.Filter, limit
 		u := storage.Upcoming{Total: len(rows), Now: dbNow()}
 		for _, r := range rows {
 			if s := r.schedule; !s.paused && r.dueBefore(f.Until) && len(u.Active) < limit {
-				u.Active = append(u.Active, storage.Schedule{Destination: r.destination, Key: r.key, Cron: s.cron, Zone: s.zone, Next: r.due})
+				u.Active = append(u.Active, storage.Schedule{
+					Destination: r.destination,
+					Key:         r.key,
+					Cron:        s.cron,
+					Zone:        s.zone,
+					Next:        r.due,
+				})
 			}
 		}
 		return u, nil
