@@ -128,16 +128,27 @@ func (o *Operator) beginAction(ctx context.Context, kind ActionKind, queue strin
 	}
 	ctx = deadline.Detach(ctx) // an interrupted action is recorded too
 	other := *o
-	r := &actionRecorder{openWriter: func() *journal.Writer { return o.openJournalWriter(ctx) }, action: journal.Note{
-		Kind: journal.Acted, Ref: rand.Text(), Since: time.Now().UnixMilli(), Action: string(kind), Queue: queue,
-		By: o.intent.By, Filter: o.intent.Filter, Comment: o.intent.Note,
-	}}
+	r := &actionRecorder{
+		openWriter: func() *journal.Writer { return o.openJournalWriter(ctx) },
+		action: journal.Note{
+			Kind:    journal.Acted,
+			Ref:     rand.Text(),
+			Since:   time.Now().UnixMilli(),
+			Action:  string(kind),
+			Queue:   queue,
+			By:      o.intent.By,
+			Filter:  o.intent.Filter,
+			Comment: o.intent.Note,
+		},
+	}
 	other.recorder = r
 	return &other, func(count int, err error) {
-		if err != nil && count == 0 && !r.opened || !r.ensureWriter() {
+		failedAtStart := err != nil && count == 0 && !r.opened
+		if failedAtStart || !r.ensureWriter() {
 			return
 		}
-		r.action.Count, r.action.Unfinished = max(count, r.action.Count), false
+		r.action.Count = max(count, r.action.Count)
+		r.action.Unfinished = false
 		if err != nil {
 			r.action.Reason = err.Error()
 		}
@@ -184,15 +195,19 @@ func (o *Operator) openJournalWriter(ctx context.Context) *journal.Writer {
 		return nil
 	}
 	return journal.NewWriter(journal.WriterConfig{ //nolint:contextcheck // it has its own goroutine
-		Transport: &journal.Sender{Stream: o.client.Journal()}, Program: strings.TrimSuffix(o.client.Session.Name, " operate"), CloseTimeout: journalTimeout,
-		OnHealthChange: func(error) {}, OnDrop: func(_ int, cause error) { reportFailure(cause) },
+		Transport:      &journal.Sender{Stream: o.client.Journal()},
+		Program:        strings.TrimSuffix(o.client.Session.Name, " operate"),
+		CloseTimeout:   journalTimeout,
+		OnHealthChange: func(error) {},
+		OnDrop:         func(_ int, cause error) { reportFailure(cause) },
 	})
 }
 
 // ensureWriter opens the writer on its first call, and reports whether there is a journal.
 func (r *actionRecorder) ensureWriter() bool {
 	if !r.opened {
-		r.opened, r.writer = true, r.openWriter()
+		r.writer = r.openWriter()
+		r.opened = true
 	}
 	return r.writer != nil
 }
@@ -222,23 +237,32 @@ func (r *actionRecorder) recordMessage(n journal.Note) {
 		r.writeAction()
 	}
 	if r.action.Count <= maxMessageNotes || n.Again || n.Next != 0 { // the list of retries needs these
-		n.Kind, n.By, n.Comment = noteKindByAction[ActionKind(r.action.Action)], r.action.By, r.action.Comment
+		n.Kind = noteKindByAction[ActionKind(r.action.Action)]
+		n.By = r.action.By
+		n.Comment = r.action.Comment
 		r.writer.Add(&n)
 	}
 }
 
 // newDropNote returns the journal note for a message that an operator has deleted.
 func (o *Operator) newDropNote(queue, destination string, raw *amqp.Delivery) journal.Note {
-	n := journal.Note{Time: time.Now().UnixMilli(), Queue: strings.TrimSuffix(queue, ladder.FailedQueue("")), Destination: destination, ID: raw.MessageId}
+	n := journal.Note{
+		Time:        time.Now().UnixMilli(),
+		Queue:       strings.TrimSuffix(queue, ladder.FailedQueue("")),
+		Destination: destination,
+		ID:          raw.MessageId,
+	}
 	if key, ok := raw.Headers[ladder.HeaderFailureKey].(string); ok {
 		n.SetKey(key)
 	}
 	if failedIn, ok := raw.Headers[ladder.HeaderFailureQueue].(string); ok {
 		n.Queue = failedIn
-		if due, _ := table.Integer(raw.Headers[ladder.HeaderNotBefore]); queue == o.client.Ladder.ParkingQueue() {
+		due, _ := table.Integer(raw.Headers[ladder.HeaderNotBefore])
+		if queue == o.client.Ladder.ParkingQueue() {
 			// The parked message is a retry. These fields tell journal readers that it no longer
 			// waits.
-			n.Again, n.Due = true, journal.ValidTimeOrZero(due)
+			n.Again = true
+			n.Due = journal.ValidTimeOrZero(due)
 		}
 	}
 	return n

@@ -75,7 +75,8 @@ func (o *Operator) Backlogs(ctx context.Context, age time.Duration, queues ...st
 			return nil, err
 		}
 		for _, past := range long {
-			if i := slices.IndexFunc(short, func(c management.Course) bool { return c.Name == past.Name }); i >= 0 && len(past.Messages) > 0 {
+			i := slices.IndexFunc(short, func(c management.Course) bool { return c.Name == past.Name })
+			if i >= 0 && len(past.Messages) > 0 {
 				all[past.Name] = newBacklog(past, short[i], step)
 			}
 		}
@@ -92,9 +93,11 @@ func newBacklog(long, short management.Course, step time.Duration) Backlog {
 		b.Lengths[len(b.Lengths)-1] = short.Messages[n-1].N
 	}
 	from := shrinkStartTime(short.Messages)
-	b.Growth, b.Out = changePerSecond(short.Messages, from), max(0, changePerSecond(short.Settled, from))
+	b.Growth = changePerSecond(short.Messages, from)
+	b.Out = max(0, changePerSecond(short.Settled, from))
 	b.In = max(0, b.Out+b.Growth)
-	b.LastOut, b.OutUnknown = cmp.Or(lastRise(short.Settled), lastRise(long.Settled)), b.Out == 0 && short.Unsettled <= 0
+	b.LastOut = cmp.Or(lastRise(short.Settled), lastRise(long.Settled))
+	b.OutUnknown = b.Out == 0 && short.Unsettled <= 0
 	return b
 }
 
@@ -133,13 +136,16 @@ func changePerSecond(points []management.Point, startMillis int64) float64 {
 		return 0
 	}
 	first, last := points[0], points[len(points)-2]
-	return 1000 * float64(last.N-first.N) / float64(max(1, last.At-first.At))
+	const millisPerSecond = 1000
+	elapsedMillis := max(1, last.At-first.At)
+	return millisPerSecond * float64(last.N-first.N) / float64(elapsedMillis)
 }
 
 // patternsFor returns regular expressions that together match exactly these names.
 func patternsFor(names []string) (patterns []string) {
 	for _, name := range names {
-		quoted, last := regexp.QuoteMeta(strings.ToValidUTF8(name, "\uFFFD")), len(patterns)-1
+		quoted := regexp.QuoteMeta(strings.ToValidUTF8(name, "\uFFFD"))
+		last := len(patterns) - 1
 		if last >= 0 && len(patterns[last])+len(quoted) < maxPatternBytes {
 			patterns[last] += "|" + quoted
 		} else {

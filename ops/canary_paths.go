@@ -39,7 +39,8 @@ func (c *canary) unboundDestination() string { return c.destination + "unbound" 
 // declareEntry declares and binds the entry queue and its exchanges. It uses a separate connection,
 // because the broker can close a connection on which declaring a quorum queue fails.
 func (c *canary) declareEntry(ctx context.Context) pathOutcome {
-	l, name := c.client.Ladder, c.entryName()
+	l := c.client.Ladder
+	name := c.entryName()
 	if !broker.HasEntries(l) {
 		return pathOutcome{PathSkipped, "classic ladders, those of other formats and those with very long names have no entry queues"}
 	}
@@ -48,7 +49,8 @@ func (c *canary) declareEntry(ctx context.Context) pathOutcome {
 		return pathOutcome{PathSkipped, err.Error()}
 	}
 	arguments := broker.Internals.EntryObjects(l, c.queue).Queues[0].Arguments
-	arguments["x-dead-letter-exchange"], arguments["x-expires"] = name, c.queueExpiry().Milliseconds()
+	arguments["x-dead-letter-exchange"] = name
+	arguments["x-expires"] = c.queueExpiry().Milliseconds()
 	arguments["x-dead-letter-strategy"] = "at-most-once" // the default, but a policy could change that
 	err = c.client.WithSession(ctx, func(s *session.Session) error {
 		if err := c.declareExchange(ctx, s, c.alternateExchangeName(), "fanout", "", nil); err != nil {
@@ -134,7 +136,8 @@ func (c *canary) testParking(ctx context.Context) pathOutcome {
 }
 
 func (c *canary) publishUnroutable(ctx context.Context, ch *amqp.Channel) (pathOutcome, error) {
-	l, queue := c.client.Ladder, c.client.Ladder.ParkingQueue()
+	l := c.client.Ladder
+	queue := l.ParkingQueue()
 	withoutPolicy := pathOutcome{PathSkipped, "ladders of other formats park only after `ladder parking policy --apply`"}
 	state, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
 	switch {
@@ -151,7 +154,8 @@ func (c *canary) publishUnroutable(ctx context.Context, ch *amqp.Channel) (pathO
 	if err != nil {
 		return pathOutcome{}, err
 	}
-	returned, closed := ch.NotifyReturn(make(chan amqp.Return, 1)), ch.NotifyClose(make(chan *amqp.Error, 1))
+	returned := ch.NotifyReturn(make(chan amqp.Return, 1))
+	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 	if err := ch.Confirm(false); err != nil {
 		return pathOutcome{}, err
 	}
@@ -214,8 +218,10 @@ func (o *Operator) withHoldingPublisher(ctx context.Context, f func(*ladder.Publ
 // message's holding queue, so the function tries prefix-0, prefix-1, ... until all are covered.
 func holdingDestinations(l *ladder.Ladder, prefix string) []string {
 	var all []string
-	for i, queues := 0, l.HoldingQueues(); len(all) < len(queues); i++ {
-		if destination := prefix + "-" + strconv.Itoa(i); l.HoldingQueue(destination) == queues[len(all)] {
+	queues := l.HoldingQueues()
+	for i := 0; len(all) < len(queues); i++ {
+		destination := prefix + "-" + strconv.Itoa(i)
+		if l.HoldingQueue(destination) == queues[len(all)] {
 			all = append(all, destination)
 		}
 	}

@@ -32,7 +32,9 @@ type CanaryReport struct {
 
 // OK reports whether each message arrived once and on time, and no path has failed.
 func (r *CanaryReport) OK() bool {
-	return r.Lost+r.Early+r.Late+r.Doubled == 0 && !slices.ContainsFunc(r.Paths, func(p PathReport) bool { return p.Result == PathFailed })
+	faults := r.Lost + r.Early + r.Late + r.Doubled
+	failed := func(p PathReport) bool { return p.Result == PathFailed }
+	return faults == 0 && !slices.ContainsFunc(r.Paths, failed)
 }
 
 // A Path is a route that messages take through the broker.
@@ -102,7 +104,9 @@ func (c *canary) completeReport() {
 		}
 	}
 	add := func(path Path, v pathOutcome) { r.Paths = append(r.Paths, PathReport{path, v.result, v.detail}) }
-	add(PathLevels, c.evaluateProbes(few, fmt.Sprintf("each level up to %02d", bits.Len64(uint64(c.config.MaxDelay/c.client.Ladder.Config().Unit))-1)))
+	maxUnits := uint64(c.config.MaxDelay / c.client.Ladder.Config().Unit)
+	topLevel := bits.Len64(maxUnits) - 1
+	add(PathLevels, c.evaluateProbes(few, fmt.Sprintf("each level up to %02d", topLevel)))
 	add(PathChain, c.evaluateChain(many))
 	entry := c.evaluateEntry()
 	add(PathEntry, entry)
@@ -208,7 +212,8 @@ type Probe struct {
 
 // setLevelAndHops takes a delay in ladder units. The message waits in one level for each set bit.
 func (p *Probe) setLevelAndHops(units uint64) {
-	p.Hops, p.Level = bits.OnesCount64(units), -1
+	p.Hops = bits.OnesCount64(units)
+	p.Level = -1
 	if p.Hops == 1 {
 		p.Level = bits.TrailingZeros64(units)
 	}

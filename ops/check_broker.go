@@ -42,8 +42,8 @@ func (d *diagnosis) checkBroker() {
 	}
 	d.checkTopicBindingFlag()
 	for _, alarm := range d.snapshot.Broker.Alarms {
-		node, kind := alarm.Node, strings.TrimSuffix(alarm.Resource, " space")
-		d.add(Error, BrokerAlarm, "node "+node, "Its "+kind+" alarm is on. The whole cluster blocks publishers until it ends.", d.alarmRemedy(kind))
+		kind := strings.TrimSuffix(alarm.Resource, " space")
+		d.add(Error, BrokerAlarm, "node "+alarm.Node, "Its "+kind+" alarm is on. The whole cluster blocks publishers until it ends.", d.alarmRemedy(kind))
 	}
 	if d.snapshot.Broker.MessageSurvivedRestart && isRestartRecent(d.snapshot) {
 		d.add(Warning, BrokerRestarted, "broker "+d.snapshot.Broker.Version,
@@ -54,10 +54,11 @@ func (d *diagnosis) checkBroker() {
 }
 
 func (d *diagnosis) alarmRemedy(kind string) string {
-	remedy, key := "Free "+kind+" on this node, or add more.", "quorum_queue.wal_max_size_bytes"
+	remedy := "Free " + kind + " on this node, or add more."
 	if kind != "memory" {
 		return remedy
 	}
+	key := "quorum_queue.wal_max_size_bytes"
 	if version.Before(d.snapshot.Broker.Version, 4, 3, 0) {
 		key = "raft.wal_max_size_bytes"
 	}
@@ -84,9 +85,14 @@ func restartNotes(l *ladder.Ladder, s *snapshot.Snapshot) []string {
 // routing keys. RabbitMQ 4.3.0 has the bug but lacks this flag, so the check also looks at the flag
 // that introduced the bug.
 func (d *diagnosis) checkTopicBindingFlag() {
-	const faulty, repaired = "topic_binding_projection_v4", "topic_binding_projection_v5"
+	const (
+		faulty   = "topic_binding_projection_v4"
+		repaired = "topic_binding_projection_v5"
+	)
 	flags := d.snapshot.Broker.FeatureFlags
-	if state, known := flags[repaired]; state != "enabled" && (known || flags[faulty] == "enabled") {
+	state, known := flags[repaired]
+	needsFlag := known || flags[faulty] == "enabled"
+	if needsFlag && state != "enabled" {
 		d.add(Warning, FeatureFlagOff, "feature flag "+repaired,
 			"It is not enabled. Retries of messages with an empty routing key can then also reach unrelated queues, even in other virtual hosts (rabbitmq-server#16271).",
 			"When all nodes run 4.3.1 or later, run `rabbitmqctl enable_feature_flag "+repaired+"`.")
@@ -149,7 +155,8 @@ func (d *diagnosis) checkRunning(object string, q management.Queue, effect strin
 // other queues.
 func (d *diagnosis) checkUnresponsiveQueues() {
 	const remedy = "Look for nodes that are overloaded, frozen or cut off: `rabbitmq-diagnostics cluster_status`."
-	s, object := d.snapshot, "ladder "+d.ladder.String()
+	s := d.snapshot
+	object := "ladder " + d.ladder.String()
 	if s.Depths.Aborted {
 		d.add(Error, QueueNotRunning, object, "These queues do not answer: "+broker.Abbreviate(s.Depths.TimedOut)+". The remaining ones were not asked.", remedy)
 	} else if unexplained := slices.DeleteFunc(slices.Clone(s.Depths.TimedOut), s.IsUnavailable); len(unexplained) > 0 {

@@ -24,7 +24,9 @@ func (d *diagnosis) checkDeadLetterKeys() {
 	}
 	hasDestinations := map[string]bool{}
 	for _, w := range d.snapshot.DeliveryBindings(d.ladder) {
-		hasDestinations[w.Destination] = hasDestinations[w.Destination] || w.DestinationType == "queue" && !snapshot.IsRetryKey(d.ladder, w.Key)
+		if w.DestinationType == "queue" && !snapshot.IsRetryKey(d.ladder, w.Key) {
+			hasDestinations[w.Destination] = true
+		}
 	}
 	for name, q := range routes.Queues {
 		exchange := routes.Exchanges[q.Exchange]
@@ -49,10 +51,12 @@ func (d *diagnosis) checkDeadLetterKeys() {
 // so the routing keys of retries are not the problem.
 func (d *diagnosis) routesRetries(e snapshot.DeadLetterExchange, queue string) bool {
 	alternate := e.Arguments[topic.AlternateExchange]
-	if p := d.snapshot.Policies.Regular.Of(policy.Target{Name: e.Name, Kind: "exchange", ReportedPolicy: e.Policy}); p != nil && alternate == nil {
+	target := policy.Target{Name: e.Name, Kind: "exchange", ReportedPolicy: e.Policy}
+	if p := d.snapshot.Policies.Regular.Of(target); p != nil && alternate == nil {
 		alternate = p.Definition[topic.AlternateExchange]
 	}
-	if len(e.Bindings) == 0 || alternate != nil || e.Type != "topic" && e.Type != "direct" {
+	routesByKey := e.Type == "topic" || e.Type == "direct"
+	if len(e.Bindings) == 0 || alternate != nil || !routesByKey {
 		return true
 	}
 	destinations := []string{d.ladder.RetryDestination(queue)}
@@ -60,12 +64,15 @@ func (d *diagnosis) routesRetries(e snapshot.DeadLetterExchange, queue string) b
 		destinations = append(destinations, entry.Of(d.ladder.String(), queue).Address())
 	}
 	keys := []string{queue} // a replay uses the queue's name as its routing key
+	zeros := strings.Repeat("0.", d.ladder.Config().Levels)
+	ones := strings.Repeat("1.", d.ladder.Config().Levels)
 	for _, destination := range destinations {
-		keys = append(keys, strings.Repeat("0.", d.ladder.Config().Levels)+destination, strings.Repeat("1.", d.ladder.Config().Levels)+destination)
+		keys = append(keys, zeros+destination, ones+destination)
 	}
-	return e.Type == "topic" && !slices.ContainsFunc(keys, func(key string) bool {
+	unroutable := func(key string) bool {
 		return !slices.ContainsFunc(e.Bindings, func(b management.Binding) bool { return pattern.Matches(b.Key, key) })
-	})
+	}
+	return e.Type == "topic" && !slices.ContainsFunc(keys, unroutable)
 }
 
 // keyLossReason explains why the retries of a queue cannot keep their original routing keys. It
@@ -118,7 +125,9 @@ func (d *diagnosis) deadLetterKeyRemedy(queue string, q snapshot.DeadLetteringQu
 	})
 	binding := e.Bindings[max(used, 0)]
 	p := management.Policy{
-		Name: queue + "-dead-letter-key", Pattern: "^" + regexp.QuoteMeta(queue) + "$", ApplyTo: "queues",
+		Name:       queue + "-dead-letter-key",
+		Pattern:    "^" + regexp.QuoteMeta(queue) + "$",
+		ApplyTo:    "queues",
 		Definition: map[string]any{},
 	}
 	found := d.snapshot.Queue[queue]

@@ -66,7 +66,8 @@ func (d *diagnosis) checkBoundExchange(b management.Binding, object string) {
 		}
 	}
 	words, ok := topic.DestinationIn(d.ladder, topic.WordsOf(b.Key))
-	if len(e.Bindings) > 0 && (!ok || topic.IsPattern(words)) {
+	namesOneDestination := ok && !topic.IsPattern(words)
+	if len(e.Bindings) > 0 && !namesOneDestination {
 		return // the binding key names no single destination whose route could be checked
 	}
 	if !d.leadsToQueue(b, strings.Join(words, ".")) {
@@ -104,7 +105,10 @@ func (d *diagnosis) checkDestinationQueue(name string) {
 		effect = " While it is down, messages that fall due for it are lost."
 	}
 	d.checkRunning(object, q, effect)
-	if d.ladder.Config().QueueType == ladder.Quorum && d.snapshot.Broker.Nodes() > 1 && q.Type == "classic" && q.Durable && !q.Exclusive && !strings.Contains(name, canaryQueueInfix) {
+	ofCanary := strings.Contains(name, canaryQueueInfix)
+	replicatedLadder := d.ladder.Config().QueueType == ladder.Quorum && d.snapshot.Broker.Nodes() > 1
+	durableClassic := q.Type == "classic" && q.Durable && !q.Exclusive
+	if replicatedLadder && durableClassic && !ofCanary {
 		d.add(Warning, ClassicInCluster, object, "It is a classic queue, so it is down whenever its node is."+effect,
 			isolate+"A quorum queue survives the loss of a node. RabbitMQ cannot change the type of a queue, so replace it as docs/changes.md describes.")
 	}
@@ -118,7 +122,7 @@ func (d *diagnosis) checkDestinationQueue(name string) {
 			limit = fmt.Sprintf("%s %s", key, broker.FormatValue(value))
 		}
 	}
-	if d.snapshot.RejectsOnOverflow(q) && limit != "" && !strings.Contains(name, canaryQueueInfix) {
+	if d.snapshot.RejectsOnOverflow(q) && limit != "" && !ofCanary {
 		d.add(Warning, DestinationRejects, object, fmt.Sprintf("It rejects messages when it is full (%s). Once it has rejected %d messages, a level stands still for all destinations.", limit, snapshot.WorkerPrefetch),
 			isolate+"You can remove the limit or reject-publish, or set an alert on the queue's depth.")
 	}
@@ -223,7 +227,8 @@ func (d *diagnosis) checkStreams() {
 	why := "A known cause is a message that a stream cannot hold, in any virtual host. Another is a quorum queue that was deleted under load."
 	first := "Search the node's log for rabbit_fifo_dlx_worker, and unbind the stream if there is one."
 	if len(streams) > 0 {
-		why, first = "The likely cause is a message for the stream "+broker.Abbreviate(streams)+", for example with a decimal header.", "Unbind the stream first, or the workers crash again."
+		why = "The likely cause is a message for the stream " + broker.Abbreviate(streams) + ", for example with a decimal header."
+		first = "Unbind the stream first, or the workers crash again."
 	}
 	for _, node := range s.DeadLetters.NodesWithoutWorkers {
 		d.add(Error, DeadLetteringStopped, "node "+node,

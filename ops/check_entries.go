@@ -48,12 +48,14 @@ func (d *diagnosis) checkEntryWithoutTarget(names entry.Names) {
 	var destinations []string
 	name, bypass := names.Queue(), names.Bypass()
 	for _, b := range d.snapshot.Bindings[d.ladder.DeliveryExchange()] {
-		if (b.Destination == name || b.Destination == bypass) && !snapshot.IsRetryKey(d.ladder, b.Key) {
+		toEntry := b.Destination == name || b.Destination == bypass
+		if toEntry && !snapshot.IsRetryKey(d.ladder, b.Key) {
 			destinations = append(destinations, d.destinationOf(&topic.Route{Key: b.Key, Words: topic.WordsOf(b.Key)}))
 		}
 	}
 	slices.Sort(destinations)
-	object, queue := "queue "+name, d.snapshot.ExpectedTarget(names)
+	object := "queue " + name
+	queue := d.snapshot.ExpectedTarget(names)
 	if _, exists := d.snapshot.Queue[queue]; exists {
 		d.add(Error, BindingMissing, object, "It does not lead to queue "+queue+", which was probably deleted and declared again. Its messages do not arrive.",
 			"Restart the queue's consumer, or run "+commandline.For("bind", queue, d.ladder.RetryDestination(queue))+". Then run `ladder parking replay`.")

@@ -34,7 +34,8 @@ func connectRemedy(exchange string) string {
 
 // checkExchangeObjects finds missing objects and bindings between the ladder and a user's exchange.
 func (d *diagnosis) checkExchangeObjects(exchange string) {
-	s, t := d.snapshot, broker.Internals.ExchangeObjects(d.ladder, exchange)
+	s := d.snapshot
+	t := broker.Internals.ExchangeObjects(d.ladder, exchange)
 	const unused = " If it needs no more delayed messages, run `ladder clean`."
 	remedy := connectRemedy(exchange)
 	if _, exists := s.Exchange[exchange]; !exists {
@@ -89,7 +90,9 @@ func exchangeNotes(s *snapshot.Snapshot) (notes []string) {
 	const see = " See docs/reference/exchanges.md#subscribers-that-come-and-go."
 	dropsWhileDown := s.Broker.Nodes() > 1 && version.Before(s.Broker.Version, 4, 0, 0)
 	for _, name := range s.Entries.Exchanges {
-		if e, exists := s.Exchange[name]; exists && (e.AutoDelete || !e.Durable) {
+		e, exists := s.Exchange[name]
+		permanent := e.Durable && !e.AutoDelete
+		if exists && !permanent {
 			notes = append(notes, "Exchange "+name+" is auto-delete or not durable. When RabbitMQ deletes it, its delayed messages are parked until it is connected again. "+
 				"Make it permanent, or put a forwarding queue in front of it, which can lose messages."+see)
 		}
@@ -100,7 +103,8 @@ func exchangeNotes(s *snapshot.Snapshot) (notes []string) {
 			if q.Type != "" && s.IsTemporary(q) {
 				temporary = append(temporary, subscriber)
 			}
-			if dropsWhileDown && q.Type == "classic" && q.Durable && !q.Exclusive {
+			durableClassic := q.Type == "classic" && q.Durable && !q.Exclusive
+			if dropsWhileDown && durableClassic {
 				classic = append(classic, subscriber)
 			}
 		}

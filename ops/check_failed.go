@@ -12,11 +12,13 @@ import (
 func (d *diagnosis) checkFailedMessages() {
 	consumedQueue := d.snapshot.SourceQueueFunc(d.ladder)
 	for _, q := range d.snapshot.Failed.Queues {
-		object, consumed := "queue "+q.Queue, consumedQueue(q.Queue)
+		object := "queue " + q.Queue
+		consumed := consumedQueue(q.Queue)
 		if !d.checkedQueues[q.Queue] {
 			d.checkRunning(object, d.snapshot.Queue[q.Queue], " While it is down, consumers cannot store messages that fail.")
 		}
-		problem, repair := " that consumers have given up on.", "Repair the cause"
+		problem := " that consumers have given up on."
+		repair := "Repair the cause"
 		if d.snapshot.Failed.Abandoned[q.Queue] {
 			problem += " There is no queue " + consumed + ": it may have been deleted or renamed."
 			repair = "If it was renamed, add --to and the new name to the replay. Otherwise start a consumer of that queue"

@@ -20,14 +20,15 @@ type federatedObjects struct {
 
 // checkFederation finds policies that federate failed queues or the ladder's objects.
 func (d *diagnosis) checkFederation() {
-	s, found := d.snapshot, map[string]*federatedObjects{}
+	s := d.snapshot
+	found := map[string]*federatedObjects{}
 	by := func(title string) *federatedObjects {
 		if found[title] == nil {
 			found[title] = &federatedObjects{}
 		}
 		return found[title]
 	}
-	prefixes, failed := d.objectPrefixes(), map[string]bool{}
+	prefixes := d.objectPrefixes()
 	owned := func(name string) bool {
 		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 	}
@@ -41,6 +42,7 @@ func (d *diagnosis) checkFederation() {
 			by(p.Title).exchanges = append(by(p.Title).exchanges, name)
 		}
 	}
+	failed := map[string]bool{}
 	for _, q := range s.Failed.Queues {
 		failed[q.Queue] = true
 	}
@@ -83,7 +85,8 @@ func (f *federatedObjects) describe() (Severity, string) {
 // objectPrefixes returns the name prefixes of the ladder's objects. A ladder in another library's
 // format has two prefixes, because the parking queue and its exchange keep our names.
 func (d *diagnosis) objectPrefixes() []string {
-	ours, theirs := d.ladder.String()+".", d.ladder.DeliveryExchange()
+	ours := d.ladder.String() + "."
+	theirs := d.ladder.DeliveryExchange()
 	for !strings.HasPrefix(d.ladder.Level(0), theirs) {
 		theirs = theirs[:len(theirs)-1]
 	}

@@ -30,7 +30,8 @@ func (d *diagnosis) checkHeldBack() {
 // findings, because a queue looks the same before its consumers have started.
 func backlogNotes(l *ladder.Ladder, s *snapshot.Snapshot) (notes []string) {
 	for _, q := range s.Consumers.Queues {
-		if !hasMessages(q) || q.Consumers == nil || *q.Consumers > 0 || slices.Contains(s.Consumers.HeldBack, q.Name) {
+		mayHaveConsumers := q.Consumers == nil || *q.Consumers > 0
+		if !hasMessages(q) || mayHaveConsumers || slices.Contains(s.Consumers.HeldBack, q.Name) {
 			continue
 		}
 		if risks := describeHoldRisks(l, s, q); risks != "" {

@@ -14,14 +14,17 @@ import (
 const notesLostText = " Notes are lost, but messages are not affected."
 
 func (d *diagnosis) checkJournal() {
-	j, name := d.snapshot.Journal, d.ladder.JournalStream()
-	if !j.Known || !j.Exists() && !d.ladder.Config().Journal {
+	j := d.snapshot.Journal
+	inUse := j.Exists() || d.ladder.Config().Journal
+	if !j.Known || !inUse {
 		return
 	}
+	name := d.ladder.JournalStream()
 	declare := "`ladder declare --journal`"
 	if d.ladder.Config().Journal {
 		declare = "`ladder declare`" // diagnose adds the ladder's flags later, including --journal
 	}
+	wrongExchangeType := j.Exchange.Type != "" && j.Exchange.Type != "fanout"
 	switch {
 	case j.Queue.Name == "":
 		d.add(Warning, JournalMissing, "stream "+name, "It does not exist."+notesLostText, "Run "+declare+", or start a consumer with Journal: true that is not passive.")
@@ -31,7 +34,7 @@ func (d *diagnosis) checkJournal() {
 	case !d.checkJournalRuns(): // skip the other cases: RabbitMQ 3 can hide a stopped stream's binding
 	case j.Exchange.Name == "":
 		d.add(Warning, JournalMissing, "exchange "+name, "It does not exist."+notesLostText, "Run "+declare+".")
-	case j.Exchange.Internal || j.Exchange.Type != "" && j.Exchange.Type != "fanout":
+	case j.Exchange.Internal || wrongExchangeType:
 		d.add(Warning, JournalDifferent, "exchange "+name, "It must be a fanout exchange that is not internal."+notesLostText, "Delete the exchange, then run "+declare+".")
 	case j.Unbound:
 		d.add(Warning, JournalMissing, describeBinding(d.ladder.Journal().Bindings[0]), "It does not exist."+notesLostText, "Run "+declare+".")
@@ -40,7 +43,8 @@ func (d *diagnosis) checkJournal() {
 
 // checkJournalRuns reports whether the journal's stream is up, and checks the stream's replicas.
 func (d *diagnosis) checkJournalRuns() bool {
-	s, q := d.snapshot, d.snapshot.Journal.Queue
+	s := d.snapshot
+	q := s.Journal.Queue
 	object := "stream " + q.Name
 	switch {
 	case snapshot.LacksMajority(q):
@@ -53,8 +57,10 @@ func (d *diagnosis) checkJournalRuns() bool {
 	}
 	if lacking := broker.MissingFrom(q.Members, s.Broker.NodesUp); len(q.Members) > 0 && len(lacking) > 0 {
 		var commands []string
+		vhostFlag := suggest.VHost("--vhost", s.Broker.VHost)
 		for _, node := range lacking {
-			commands = append(commands, fmt.Sprintf("`rabbitmq-streams add_replica %s%s`", suggest.VHost("--vhost", s.Broker.VHost), suggest.Arguments(suggest.Quote, q.Name, node)))
+			arguments := suggest.Arguments(suggest.Quote, q.Name, node)
+			commands = append(commands, fmt.Sprintf("`rabbitmq-streams add_replica %s%s`", vhostFlag, arguments))
 		}
 		d.add(Warning, JournalReplicaMissing, object, "It has no replica on "+broker.Abbreviate(lacking)+". A reader of the journal fails if it can only connect there.",
 			"Run "+strings.Join(commands, ", then ")+".")

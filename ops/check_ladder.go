@@ -110,7 +110,9 @@ func (d *diagnosis) addDifferences(code Code, object string, differences []strin
 // checkBindings finds missing and surplus bindings within the ladder. It skips the delivery
 // exchange, where users bind their own queues.
 func (d *diagnosis) checkBindings() {
-	wanted, chain := groupBySource(d.topology.Bindings), groupBySource(broker.TopologyWithParking(broker.Internals.LegacyChain(d.ladder)).Bindings)
+	wanted := groupBySource(d.topology.Bindings)
+	legacy := broker.TopologyWithParking(broker.Internals.LegacyChain(d.ladder))
+	chain := groupBySource(legacy.Bindings)
 	for _, e := range d.topology.Exchanges {
 		if _, ok := d.snapshot.Exchange[e.Name]; !ok || e.Name == d.ladder.DeliveryExchange() {
 			continue
@@ -190,7 +192,9 @@ func (d *diagnosis) checkParkingReachable() {
 // checkWithoutAPI reports the objects that AMQP has shown to be missing, different or forbidden.
 func (d *diagnosis) checkWithoutAPI() {
 	if n := len(d.snapshot.Verification.Refused); n > 0 {
-		d.add(Error, AccessRefused, "the user's permissions", fmt.Sprintf("%d of %d objects of the ladder could not be checked: %s.", n, len(d.topology.Exchanges)+len(d.topology.Queues), d.snapshot.Verification.Reason),
+		total := len(d.topology.Exchanges) + len(d.topology.Queues)
+		problem := fmt.Sprintf("%d of %d objects of the ladder could not be checked: %s.", n, total, d.snapshot.Verification.Reason)
+		d.add(Error, AccessRefused, "the user's permissions", problem,
 			"Give the user the permissions that `ladder permissions operator` prints, or use the management API.")
 	}
 	for _, what := range d.snapshot.Verification.Missing {
@@ -205,7 +209,8 @@ func (d *diagnosis) checkWithoutAPI() {
 		if m.Kind == "exchange" {
 			code = ExchangeDifferent
 		}
-		d.addDifferences(code, m.Kind+" "+m.Object, []string{fmt.Sprintf("%s is %s, must be %s", m.Argument, m.Got, m.Want)})
+		difference := fmt.Sprintf("%s is %s, must be %s", m.Argument, m.Got, m.Want)
+		d.addDifferences(code, m.Kind+" "+m.Object, []string{difference})
 	}
 }
 
@@ -238,11 +243,14 @@ func (d *diagnosis) checkSiblings() {
 // strandedNote returns Report.Stranded. It gives advice for one ladder, and names the rest. It
 // prefers a ladder without bindings, and then the fullest.
 func strandedNote(l *ladder.Ladder, all []snapshot.Stranded) string {
-	all = slices.SortedStableFunc(slices.Values(all), func(a, b snapshot.Stranded) int { return cmp.Compare(b.Parked+b.Waiting, a.Parked+a.Waiting) })
-	first := max(slices.IndexFunc(all, func(s snapshot.Stranded) bool { return !s.HasBindings }), 0)
+	fullestFirst := func(a, b snapshot.Stranded) int { return cmp.Compare(b.Parked+b.Waiting, a.Parked+a.Waiting) }
+	all = slices.SortedStableFunc(slices.Values(all), fullestFirst)
+	unbound := slices.IndexFunc(all, func(s snapshot.Stranded) bool { return !s.HasBindings })
+	first := max(unbound, 0)
 	note := describeStranded(l, all[first])
 	if rest := slices.Delete(all, first, first+1); len(rest) > 0 {
-		note += " More ladders with stranded messages: " + broker.Abbreviate(mapSlice(rest, func(s snapshot.Stranded) string { return s.Ladder.String() })) + "."
+		names := mapSlice(rest, func(s snapshot.Stranded) string { return s.Ladder.String() })
+		note += " More ladders with stranded messages: " + broker.Abbreviate(names) + "."
 	}
 	return note
 }

@@ -16,7 +16,8 @@ import (
 // checkPaused reports each paused queue, so that no pause is forgotten.
 func (d *diagnosis) checkPaused() {
 	for names, pause := range d.snapshot.Consumers.Paused {
-		q, about := pause.Queue, describePause(pause, time.Now())
+		q := pause.Queue
+		about := describePause(pause, time.Now())
 		name := cmp.Or(q.Name, names.Target())
 		if name == "" {
 			d.add(Warning, QueuePaused, "exchange "+string(names.Paused()),

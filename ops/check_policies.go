@@ -21,7 +21,8 @@ import (
 
 // checkPolicies finds policies that change how the ladder's objects and the failed queues work.
 func (d *diagnosis) checkPolicies() {
-	s, found := d.snapshot, objectsByViolation{}
+	s := d.snapshot
+	found := objectsByViolation{}
 	for k := range d.ladder.Config().Levels {
 		found.addQueue(s, s.Queue[d.ladder.Level(k)], roleLevel)
 	}
@@ -80,7 +81,11 @@ func (o *Operator) requireSafeStoppedQueue(ctx context.Context) error {
 func checkStoppedPolicies(l *ladder.Ladder, s *snapshot.Snapshot) error {
 	q, exists := s.Queue[l.StoppedQueue()]
 	if !exists {
-		q = management.Queue{Name: l.StoppedQueue(), Type: string(l.Config().QueueType), Arguments: broker.Internals.StoppedObjects(l).Queues[0].Arguments}
+		q = management.Queue{
+			Name:      l.StoppedQueue(),
+			Type:      string(l.Config().QueueType),
+			Arguments: broker.Internals.StoppedObjects(l).Queues[0].Arguments,
+		}
 	}
 	found := objectsByViolation{}
 	found.addQueue(s, q, roleStopped)
@@ -119,9 +124,20 @@ func (o objectsByViolation) add(v violation, name string) { o[v] = append(o[v], 
 func (o objectsByViolation) addQueue(s *snapshot.Snapshot, q management.Queue, role queueRole) {
 	for key, possible := range rulesByPolicyKey {
 		for _, p := range s.PolicyValues(q, key) {
-			fits := func(r policyRule) bool { return r.roles&role != 0 && (r.when == nil || r.when(s, q, p.Value)) }
+			fits := func(r policyRule) bool {
+				if r.roles&role == 0 {
+					return false
+				}
+				return r.when == nil || r.when(s, q, p.Value)
+			}
 			if i := slices.IndexFunc(possible, fits); i >= 0 {
-				o.add(violation{&possible[i], p.Source, key, broker.FormatValue(p.Value)}, q.Name)
+				v := violation{
+					policyRule:  &possible[i],
+					policyTitle: p.Source,
+					key:         key,
+					value:       broker.FormatValue(p.Value),
+				}
+				o.add(v, q.Name)
 			}
 		}
 	}
@@ -327,11 +343,13 @@ func (r *policyRule) remedy() string {
 // These rules apply to a policy that sets alternate-exchange.
 var (
 	ladderAlternateExchangeRule = &policyRule{
-		severity: Warning, code: PolicyAlternateExchange,
-		effect: "This has no effect on exchanges that declare their own alternate exchange. The unroutable exchange declares none, so messages that it cannot park go to the policy's alternate exchange.",
+		severity: Warning,
+		code:     PolicyAlternateExchange,
+		effect:   "This has no effect on exchanges that declare their own alternate exchange. The unroutable exchange declares none, so messages that it cannot park go to the policy's alternate exchange.",
 	}
 	holdingAlternateExchangeRule = &policyRule{
-		severity: Warning, code: PolicyAlternateExchange,
-		effect: "If a holding queue is missing, its messages go to the policy's alternate exchange instead of to the levels.",
+		severity: Warning,
+		code:     PolicyAlternateExchange,
+		effect:   "If a holding queue is missing, its messages go to the policy's alternate exchange instead of to the levels.",
 	}
 )

@@ -84,10 +84,12 @@ func shortLivedNotes(l *ladder.Ladder, s *snapshot.Snapshot) (notes []string) {
 	var direct, doubled, full []string
 	for _, b := range bindings {
 		q, exists := s.Queue[b.Destination]
+		throughShared := snapshot.IsShared(l.String(), b.Binding)
+		boundDirectly := b.DestinationType == "queue" && !b.Isolated && !throughShared
 		switch {
-		case snapshot.IsShared(l.String(), b.Binding) && s.RefusalReason(q) == snapshot.QueueFull:
+		case throughShared && s.RefusalReason(q) == snapshot.QueueFull:
 			full = append(full, q.Name)
-		case !exists || b.Isolated || b.DestinationType != "queue" || snapshot.IsShared(l.String(), b.Binding) || snapshot.IsRetryKey(l, b.Key):
+		case !exists || !boundDirectly || snapshot.IsRetryKey(l, b.Key):
 		case shared[ladder.Binding{Destination: q.Name, Key: b.Key}]:
 			doubled = append(doubled, q.Name)
 		case l.Config().QueueType == ladder.Quorum && s.IsTemporary(q) && !strings.Contains(q.Name, canaryQueueInfix):

@@ -50,7 +50,8 @@ func (d *diagnosis) checkStuckEntries() {
 			continue
 		}
 		q := s.Queue[e.Target]
-		problem, remedy := "It does not accept messages, or was full or down a short time ago.", "Make sure that it has room for all waiting messages."
+		problem := "It does not accept messages, or was full or down a short time ago."
+		remedy := "Make sure that it has room for all waiting messages."
 		if q.Arguments["x-max-length"] != nil || q.Arguments["x-max-length-bytes"] != nil {
 			remedy = "Let its consumers empty it. Its limit is an argument, which cannot be raised, so a large backlog takes several tries."
 		} else if s.CanBeFull(q) {
@@ -63,7 +64,8 @@ func (d *diagnosis) checkStuckEntries() {
 				problem = "It is full, and has no consumer, or only consumers that hold back or wait for their RateLimit."
 			}
 		case snapshot.QueueDown:
-			problem, remedy = "It is down.", "Resolve its other finding first."
+			problem = "It is down."
+			remedy = "Resolve its other finding first."
 		}
 		object := "queue " + cmp.Or(e.Target, e.Queue)
 		if e.Exchange != "" {
@@ -72,7 +74,8 @@ func (d *diagnosis) checkStuckEntries() {
 		}
 		remedy += " " + d.restartWorkersRemedy(e.Queue)
 		if slices.Contains(s.DeadLetters.NodesWithoutWorkers, s.Queue[e.Queue].Leader) {
-			problem, remedy = "Its entry queue has no dead-letter worker.", workerCrashRemedy
+			problem = "Its entry queue has no dead-letter worker."
+			remedy = workerCrashRemedy
 		}
 		problem += fmt.Sprintf(" Due messages wait in front of it: %d in %s", e.Messages, e.Queue)
 		if e.Since != nil {
@@ -103,7 +106,8 @@ func (d *diagnosis) checkDeadLetters() map[string]int64 {
 				"Inspect again: the broker may only be busy. If they stay, a destination's queue rejects them, has no majority or was deleted.")
 		}
 	}
-	queues := slices.DeleteFunc(slices.Concat(broker.LevelsOf(d.ladder), s.Holding.Queues), func(name string) bool { return stuck[name] == 0 })
+	queues := slices.Concat(broker.LevelsOf(d.ladder), s.Holding.Queues)
+	queues = slices.DeleteFunc(queues, func(name string) bool { return stuck[name] == 0 })
 	if len(queues) == 0 {
 		return stuck
 	}
@@ -148,9 +152,11 @@ func (d *diagnosis) escalateCauses(c snapshot.Cause, full []string) {
 	for i := range d.findings {
 		switch f := &d.findings[i]; {
 		case f.Code == DestinationRejects && slices.Contains(full, strings.TrimPrefix(f.Object, "queue ")):
-			f.Severity, f.Problem = Error, "It is full, and messages are stuck. "+f.Problem
+			f.Severity = Error
+			f.Problem = "It is full, and messages are stuck. " + f.Problem
 		case c == snapshot.PossibleCause && len(d.snapshot.DeadLetters.NodesWithoutWorkers) == 0 && slices.Contains(stuckCauseCodes, f.Code):
-			f.Severity, f.Problem = Error, "Messages are stuck, and it may be the cause. "+f.Problem
+			f.Severity = Error
+			f.Problem = "Messages are stuck, and it may be the cause. " + f.Problem
 		}
 	}
 }
@@ -196,7 +202,8 @@ func (d *diagnosis) spareQueueRemedy(bind, unbind string) string {
 func (d *diagnosis) restartWorkersRemedy(queues ...string) string {
 	var names, nodes []string
 	for _, name := range queues {
-		names, nodes = append(names, erlangBinary(name)), append(nodes, cmp.Or(d.snapshot.Queue[name].Leader, "the queue's leader"))
+		names = append(names, erlangBinary(name))
+		nodes = append(nodes, cmp.Or(d.snapshot.Queue[name].Leader, "the queue's leader"))
 	}
 	slices.Sort(nodes)
 	code := fmt.Sprintf(`S = rabbit_fifo_dlx_sup, [{supervisor:terminate_child(S, P), supervisor:start_child(S, [Q])} || `+

@@ -44,8 +44,13 @@ type Delayed struct {
 // newDelayed describes a message. address is the destination in the ladder's routing key.
 func (o *Operator) newDelayed(routes *snapshot.Resolver, address string, d *ladder.Delivery) Delayed {
 	m := Delayed{
-		MessageID: d.MessageId, Destination: d.Destination, Attempt: d.Attempt, NotBefore: jsontime.OrZero(d.NotBefore),
-		Sent: jsontime.OrZero(table.Timestamp(d.Timestamp)), Message: wire.PublishingOf(new(wire.Copy(&d.Delivery, nil))), Size: len(d.Body),
+		MessageID:   d.MessageId,
+		Destination: d.Destination,
+		Attempt:     d.Attempt,
+		NotBefore:   jsontime.OrZero(d.NotBefore),
+		Sent:        jsontime.OrZero(table.Timestamp(d.Timestamp)),
+		Message:     wire.PublishingOf(new(wire.Copy(&d.Delivery, nil))),
+		Size:        len(d.Body),
 	}
 	if exchange, ok := entry.ParseExchangeAddress(address); ok {
 		m.ToExchange = exchange
@@ -74,7 +79,12 @@ func (o *Operator) queueOfRetry(routes *snapshot.Resolver, address string, d *la
 // newStoppedNote returns a journal note about a stopped message. If the journal lists the message
 // among the retries while it waits, due is the time that identifies the wait. Otherwise due is 0.
 func (o *Operator) newStoppedNote(m *Delayed) (n journal.Note, due int64) {
-	n = journal.Note{Time: time.Now().UnixMilli(), Queue: cmp.Or(m.Queue, o.client.Ladder.StoppedQueue()), Destination: m.Destination, ID: m.MessageID}
+	n = journal.Note{
+		Time:        time.Now().UnixMilli(),
+		Queue:       cmp.Or(m.Queue, o.client.Ladder.StoppedQueue()),
+		Destination: m.Destination,
+		ID:          m.MessageID,
+	}
 	if key, ok := m.Message.Headers[ladder.HeaderFailureKey].(string); ok {
 		n.SetKey(key)
 	}

@@ -113,8 +113,12 @@ var errAboutToExpire = errors.New("it is about to leave its holding queue")
 // To be sure that the message is not early, it must wait for the whole TTL again.
 func readyMessageDueTime(now, notBefore time.Time, expiration string, allowance time.Duration) (time.Time, error) {
 	ms, err := strconv.ParseInt(expiration, 10, 64)
-	expires, delay, overdue := err == nil, time.Duration(ms)*time.Millisecond, now.Sub(notBefore)
-	isWrong := notBefore.Before(now.AddDate(-1, 0, 0)) || expires && -overdue > delay+time.Minute
+	expires := err == nil
+	delay := time.Duration(ms) * time.Millisecond
+	overdue := now.Sub(notBefore)
+	dueLongAgo := notBefore.Before(now.AddDate(-1, 0, 0))
+	dueAfterExpiry := expires && -overdue > delay+time.Minute
+	isWrong := dueLongAgo || dueAfterExpiry
 	switch {
 	case isWrong && !expires:
 		return time.Time{}, errInvalidNotBefore

@@ -67,9 +67,12 @@ func (f Filter) Failed(d *ladder.Delivery) bool {
 // CheckFailed is like [Filter.Failed], but returns [ErrUnsearchable] if a message is left out only
 // because it cannot be searched.
 func (f Filter) CheckFailed(d *ladder.Delivery) (selected bool, err error) {
-	at, reason, key, hasKey := table.Timestamp(d.Timestamp), "", "", false
+	at := table.Timestamp(d.Timestamp)
+	var reason, key string
+	var hasKey bool
 	if d.Failure != nil {
-		reason, key, hasKey = d.Failure.Reason, d.Failure.Key, d.Failure.HasKey
+		reason = d.Failure.Reason
+		key, hasKey = d.Failure.Key, d.Failure.HasKey
 		if !d.Failure.Last.IsZero() {
 			at = d.Failure.Last
 		}
@@ -97,7 +100,8 @@ func (f Filter) CheckParked(p Parked) (selected bool, err error) {
 		return false, nil
 	}
 	if p.ToExchange != "" { // search the names that the user knows
-		p.Destination, p.PublishedFor = p.ToExchange, p.Key
+		p.Destination = p.ToExchange
+		p.PublishedFor = p.Key
 	}
 	m := p.Message
 	reason, _ := m.Headers[ladder.HeaderFailureReason].(string)
@@ -114,19 +118,33 @@ func (f Filter) Delayed(m Delayed) bool {
 // CheckDelayed is like [Filter.CheckFailed], for a waiting or stopped message.
 func (f Filter) CheckDelayed(m Delayed) (selected bool, err error) {
 	return f.CheckParked(Parked{
-		MessageID: m.MessageID, Destination: m.Destination, ToExchange: m.ToExchange, Key: m.Destination, NotBefore: m.NotBefore, Message: m.Message,
+		MessageID:   m.MessageID,
+		Destination: m.Destination,
+		ToExchange:  m.ToExchange,
+		Key:         m.Destination,
+		NotBefore:   m.NotBefore,
+		Message:     m.Message,
 	})
 }
 
 func (f Filter) matchesKey(key string, hasKey bool) bool {
-	return f.Key == nil || hasKey && (key == *f.Key || key == wire.CompactKey(*f.Key))
+	if f.Key == nil {
+		return true
+	}
+	if !hasKey {
+		return false
+	}
+	return key == *f.Key || key == wire.CompactKey(*f.Key)
 }
 
 func (f Filter) matchesTime(t time.Time) bool {
 	if t.IsZero() {
 		return f.Since.IsZero() && f.Until.IsZero()
 	}
-	return (f.Since.IsZero() || !t.Before(f.Since)) && (f.Until.IsZero() || t.Before(f.Until))
+	if !f.Since.IsZero() && t.Before(f.Since) {
+		return false
+	}
+	return f.Until.IsZero() || t.Before(f.Until)
 }
 
 func (f Filter) matchesText(contentType, encoding string, body []byte, headers amqp.Table, reason string, fields ...string) (bool, error) {
@@ -147,7 +165,8 @@ func (f Filter) matchesText(contentType, encoding string, body []byte, headers a
 		return false, nil
 	}
 	found := f.Text == "" || s.matchMessage(f.Text, forms, headers, fields)
-	if unsearchable != nil && (!found || f.Except != "") {
+	needsFullSearch := !found || f.Except != ""
+	if unsearchable != nil && needsFullSearch {
 		return false, fmt.Errorf("%w: %w", ErrUnsearchable, unsearchable)
 	}
 	return found, nil
@@ -155,10 +174,13 @@ func (f Filter) matchesText(contentType, encoding string, body []byte, headers a
 
 // checkSearchable returns an error if a search could miss a match even though the body was decoded.
 func (f Filter) checkSearchable(body []byte, headers amqp.Table, reason string) error {
-	if _, cut := session.DroppedHeaders(headers); f.Except != "" && (cut || strings.HasPrefix(reason, wire.DroppedHeadersReason)) {
+	_, cut := session.DroppedHeaders(headers)
+	lacksHeaders := cut || strings.HasPrefix(reason, wire.DroppedHeadersReason)
+	if f.Except != "" && lacksHeaders {
 		return errors.New("it lacks headers that could not be read")
 	}
-	if strings.ContainsFunc(f.Text+f.Except, func(r rune) bool { return r > unicode.MaxASCII }) && !utf8.Valid(body) {
+	seeksNonASCII := strings.ContainsFunc(f.Text+f.Except, func(r rune) bool { return r > unicode.MaxASCII })
+	if seeksNonASCII && !utf8.Valid(body) {
 		return errors.New("it is not UTF-8, so only ASCII text can be found in it")
 	}
 	return nil
@@ -173,13 +195,15 @@ var searcherPool = sync.Pool{New: func() any { return new(searcher) }}
 
 func (s *searcher) matchMessage(text string, forms [][]byte, headers amqp.Table, fields []string) bool {
 	s.fieldBuf = append(s.fieldBuf[:0], text...)
-	s.needle, s.unescapedNeedle = appendNormalized(s.needle[:0], s.fieldBuf), s.unescapedNeedle[:0]
+	s.needle = appendNormalized(s.needle[:0], s.fieldBuf)
+	s.unescapedNeedle = s.unescapedNeedle[:0]
 	if strings.Contains(text, `\"`) { // the user may have copied the text from output that escapes quotes
 		s.unescapeBuf = appendUnescaped(s.unescapeBuf[:0], s.fieldBuf)
 		s.unescapedNeedle = appendNormalized(s.unescapedNeedle, s.unescapeBuf)
 	}
 	for _, field := range fields {
-		if s.fieldBuf = append(s.fieldBuf[:0], field...); s.matchField(s.fieldBuf) {
+		s.fieldBuf = append(s.fieldBuf[:0], field...)
+		if s.matchField(s.fieldBuf) {
 			return true
 		}
 	}
@@ -230,7 +254,10 @@ func appendValue(to []byte, value any) []byte {
 // search is needed for text such as C:\new, whose \n is no escape.
 func (s *searcher) matchField(field []byte) bool {
 	s.normalizeBuf = appendNormalized(s.normalizeBuf[:0], field)
-	if bytes.Contains(s.normalizeBuf, s.needle) || len(s.unescapedNeedle) > 0 && bytes.Contains(s.normalizeBuf, s.unescapedNeedle) {
+	if bytes.Contains(s.normalizeBuf, s.needle) {
+		return true
+	}
+	if len(s.unescapedNeedle) > 0 && bytes.Contains(s.normalizeBuf, s.unescapedNeedle) {
 		return true
 	}
 	if bytes.IndexByte(field, '\\') < 0 {
@@ -282,7 +309,9 @@ func appendUnescaped(to, text []byte) []byte {
 			return append(to, text...)
 		}
 		r, size := unescape(text[i:])
-		to, text = utf8.AppendRune(append(to, text[:i]...), r), text[i+size:]
+		to = append(to, text[:i]...)
+		to = utf8.AppendRune(to, r)
+		text = text[i+size:]
 	}
 }
 

@@ -39,9 +39,15 @@ type Journal struct {
 }
 
 func (r *JournalReader) newJournal(at time.Time) *Journal {
-	j := &Journal{At: at, view: r.index.View(), since: r.since, overdueAfter: r.overdueAfter + r.client.Ladder.Config().Unit}
+	j := &Journal{
+		At:           at,
+		view:         r.index.View(),
+		since:        r.since,
+		overdueAfter: r.overdueAfter + r.client.Ladder.Config().Unit,
+	}
 	for _, gap := range j.view.Gaps {
-		j.Dropped, j.Skipped = j.Dropped+gap.Dropped, j.Skipped+gap.Skipped
+		j.Dropped += gap.Dropped
+		j.Skipped += gap.Skipped
 	}
 	if r.trimmed {
 		j.From = at
@@ -49,7 +55,9 @@ func (r *JournalReader) newJournal(at time.Time) *Journal {
 			j.From = timeFromMillis(e.Time)
 			break
 		}
-		for _, e := range slices.AppendSeq(slices.Collect(maps.Values(j.view.Actions)), maps.Values(j.view.Holds)) {
+		events := slices.Collect(maps.Values(j.view.Actions))
+		events = slices.AppendSeq(events, maps.Values(j.view.Holds))
+		for _, e := range events {
 			j.From = timeFromMillis(min(j.From.UnixMilli(), e.Time))
 		}
 	}
@@ -122,9 +130,20 @@ type Note struct {
 
 func noteOf(e *journalindex.Entry) Note {
 	return Note{
-		Time: timeFromMillis(e.Time), Kind: NoteKind(e.Kind), Queue: e.Queue, Destination: e.Destination, MessageID: string(e.ID), Attempt: e.Attempt,
-		Reason: e.Reason(), Cause: e.Cause(), Due: timeFromMillis(e.Due), Next: timeFromMillis(e.Next), By: e.By, Program: e.Program,
-		Key: e.Key, HasKey: e.HasKey,
+		Time:        timeFromMillis(e.Time),
+		Kind:        NoteKind(e.Kind),
+		Queue:       e.Queue,
+		Destination: e.Destination,
+		MessageID:   string(e.ID),
+		Attempt:     e.Attempt,
+		Reason:      e.Reason(),
+		Cause:       e.Cause(),
+		Due:         timeFromMillis(e.Due),
+		Next:        timeFromMillis(e.Next),
+		By:          e.By,
+		Program:     e.Program,
+		Key:         e.Key,
+		HasKey:      e.HasKey,
 	}
 }
 
@@ -154,7 +173,9 @@ func (j *Journal) Retries(q Query) iter.Seq[Note] {
 // History yields the notes about messages, the oldest first.
 func (j *Journal) History(q Query) iter.Seq[Note] {
 	return func(yield func(Note) bool) {
-		for e := range j.view.Sorted(j.filterEntries(q, j.view.All()), func(e *journalindex.Entry) int64 { return e.Time }) {
+		entries := j.filterEntries(q, j.view.All())
+		byTime := func(e *journalindex.Entry) int64 { return e.Time }
+		for e := range j.view.Sorted(entries, byTime) {
 			if !yield(noteOf(e)) {
 				return
 			}
@@ -210,17 +231,25 @@ func (j *Journal) HeldKeys(q Query) (keys []HeldKey, unrecorded map[string]int) 
 
 // currentHolds merges the notes of all consumers that hold back the same queue or customer key.
 func (j *Journal) currentHolds(kind journal.Kind, q Query) (holds []HeldKey, unrecorded map[string]int) {
-	merged, unrecorded := map[[2]string]HeldKey{}, map[string]int{}
+	const maxAge = 3 * journal.HoldingInterval
+	merged := map[[2]string]HeldKey{}
+	unrecorded = map[string]int{}
 	for _, e := range sortedByStart(j.view.Holds) {
-		if e.Kind != kind || !q.matchesQueue(e.Queue) || j.At.Sub(timeFromMillis(e.Time)) > 3*journal.HoldingInterval {
+		age := j.At.Sub(timeFromMillis(e.Time))
+		if e.Kind != kind || !q.matchesQueue(e.Queue) || age > maxAge {
 			continue
 		}
 		h, known := merged[[2]string{e.Queue, e.Key}]
 		if !known {
-			h = HeldKey{Hold{Queue: e.Queue, Since: timeFromMillis(e.Since), Reason: e.Reason}, e.Key}
+			h = HeldKey{
+				Hold: Hold{Queue: e.Queue, Since: timeFromMillis(e.Since), Reason: e.Reason},
+				Key:  e.Key,
+			}
 		}
-		if e.Next != 0 && (h.NextProbe.IsZero() || e.Next < h.NextProbe.UnixMilli()) {
-			h.NextProbe, h.LastError = timeFromMillis(e.Next), e.LastError
+		isSooner := h.NextProbe.IsZero() || e.Next < h.NextProbe.UnixMilli()
+		if e.Next != 0 && isSooner {
+			h.NextProbe = timeFromMillis(e.Next)
+			h.LastError = e.LastError
 		}
 		h.Consumers++
 		merged[[2]string{e.Queue, e.Key}] = h
@@ -228,10 +257,20 @@ func (j *Journal) currentHolds(kind journal.Kind, q Query) (holds []HeldKey, unr
 			unrecorded[e.Queue] = e.Count
 		}
 	}
-	holds = slices.SortedFunc(maps.Values(merged), func(a, b HeldKey) int { return cmp.Or(cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Key, b.Key)) })
-	return slices.DeleteFunc(holds, func(h HeldKey) bool {
-		return len(q.MessageIDs) > 0 || !q.matchesKey(h.Key, kind != journal.Holding) || !q.matchesFilters(h.Since, h.Reason, h.Queue, h.Key, h.LastError)
-	}), unrecorded
+	holds = slices.SortedFunc(maps.Values(merged), func(a, b HeldKey) int {
+		return cmp.Or(
+			cmp.Compare(a.Queue, b.Queue),
+			cmp.Compare(a.Key, b.Key),
+		)
+	})
+	hasKey := kind != journal.Holding
+	holds = slices.DeleteFunc(holds, func(h HeldKey) bool {
+		if len(q.MessageIDs) > 0 || !q.matchesKey(h.Key, hasKey) {
+			return true
+		}
+		return !q.matchesFilters(h.Since, h.Reason, h.Queue, h.Key, h.LastError)
+	})
+	return holds, unrecorded
 }
 
 // BusyKeys describes the customer keys of a queue whose messages wait in the ladder although the
@@ -256,14 +295,18 @@ type BusyKey struct {
 // apply. Each consumer counts the messages that it has deferred. If it stops, its last count stays
 // for a minute.
 func (j *Journal) BusyKeys(q Query) map[string]BusyKeys {
-	all, waiting, most := map[string]BusyKeys{}, map[[2]string]int{}, map[string]int{}
+	const maxAge = 6 * journal.BusyInterval
 	held, _ := j.HeldKeys(Query{Queue: q.Queue})
 	isHeld := map[[2]string]bool{}
 	for _, h := range held {
 		isHeld[[2]string{h.Queue, h.Key}] = true
 	}
+	all := map[string]BusyKeys{}
+	waiting := map[[2]string]int{}
+	most := map[string]int{}
 	for _, e := range j.view.Holds {
-		if len(e.Busy) == 0 || !q.matchesQueue(e.Queue) || j.At.Sub(timeFromMillis(e.Time)) > 6*journal.BusyInterval {
+		age := j.At.Sub(timeFromMillis(e.Time))
+		if len(e.Busy) == 0 || !q.matchesQueue(e.Queue) || age > maxAge {
 			continue
 		}
 		if slices.ContainsFunc(q.Filters, func(f Filter) bool { return f.Key != nil }) {
@@ -284,7 +327,12 @@ func (j *Journal) BusyKeys(q Query) map[string]BusyKeys {
 		all[id[0]] = BusyKeys{Waiting: b.Waiting + n, Keys: append(b.Keys, BusyKey{id[1], n})}
 	}
 	for queue, b := range all {
-		slices.SortFunc(b.Keys, func(a, b BusyKey) int { return cmp.Or(cmp.Compare(b.Waiting, a.Waiting), cmp.Compare(a.Key, b.Key)) })
+		slices.SortFunc(b.Keys, func(a, b BusyKey) int {
+			return cmp.Or(
+				cmp.Compare(b.Waiting, a.Waiting),
+				cmp.Compare(a.Key, b.Key),
+			)
+		})
 		b.MoreKeys = max(most[queue]-len(b.Keys), 0)
 		all[queue] = b
 	}
@@ -299,8 +347,16 @@ func (j *Journal) Actions(q Query) []Action {
 	var all []Action
 	for _, e := range sortedByStart(j.view.Actions) {
 		a := Action{
-			Time: timeFromMillis(e.Since), Kind: ActionKind(e.Action), Queue: e.Queue, By: e.By, Filter: e.Filter, Note: e.Comment,
-			Count: e.Count, Error: e.Reason, Unfinished: e.Unfinished, Program: e.Program,
+			Time:       timeFromMillis(e.Since),
+			Kind:       ActionKind(e.Action),
+			Queue:      e.Queue,
+			By:         e.By,
+			Filter:     e.Filter,
+			Note:       e.Comment,
+			Count:      e.Count,
+			Error:      e.Reason,
+			Unfinished: e.Unfinished,
+			Program:    e.Program,
 		}
 		if !a.Time.Before(j.since) && q.matchesAction(a) {
 			all = append(all, a)
@@ -311,7 +367,11 @@ func (j *Journal) Actions(q Query) []Action {
 
 func sortedByStart(events map[string]journalindex.Event) []journalindex.Event {
 	return slices.SortedFunc(maps.Values(events), func(a, b journalindex.Event) int {
-		return cmp.Or(cmp.Compare(a.Since, b.Since), cmp.Compare(a.Offset, b.Offset), cmp.Compare(a.Ref, b.Ref))
+		return cmp.Or(
+			cmp.Compare(a.Since, b.Since),
+			cmp.Compare(a.Offset, b.Offset),
+			cmp.Compare(a.Ref, b.Ref),
+		)
 	})
 }
 
@@ -338,10 +398,17 @@ func (j *Journal) filterEntries(q Query, entries iter.Seq[*journalindex.Entry]) 
 	return func(yield func(*journalindex.Entry) bool) {
 		for e := range entries {
 			at := time.UnixMilli(e.Time)
-			if len(ids) > 0 && !ids[string(e.ID)] || at.Before(j.since) || !q.matchesQueue(e.Queue) || !q.matchesTime(at) || !q.matchesKey(e.Key, e.HasKey) {
+			matchesID := len(ids) == 0 || ids[string(e.ID)]
+			if !matchesID || at.Before(j.since) {
 				continue
 			}
-			if (!searches || q.matchesFilters(at, e.Reason(), e.Queue, e.Destination, string(e.ID), e.By, e.Key)) && !yield(e) {
+			if !q.matchesQueue(e.Queue) || !q.matchesTime(at) || !q.matchesKey(e.Key, e.HasKey) {
+				continue
+			}
+			if searches && !q.matchesFilters(at, e.Reason(), e.Queue, e.Destination, string(e.ID), e.By, e.Key) {
+				continue
+			}
+			if !yield(e) {
 				return
 			}
 		}
@@ -353,8 +420,12 @@ func (q Query) matchesAction(a Action) bool {
 	lacksKey := slices.ContainsFunc(q.Filters, func(f Filter) bool {
 		return f.Key != nil && !strings.Contains(a.Filter, "with the key "+strconv.Quote(*f.Key))
 	})
-	return (named || len(q.MessageIDs) == 0) && !lacksKey && (q.matchesQueue(a.Queue) || a.Queue == ladder.FailedQueue(q.Queue)) &&
-		q.matchesFilters(a.Time, a.Note, string(a.Kind), a.Queue, a.By, a.Filter, a.Error, a.Program)
+	lacksID := len(q.MessageIDs) > 0 && !named
+	if lacksID || lacksKey {
+		return false
+	}
+	onQueue := q.matchesQueue(a.Queue) || a.Queue == ladder.FailedQueue(q.Queue)
+	return onQueue && q.matchesFilters(a.Time, a.Note, string(a.Kind), a.Queue, a.By, a.Filter, a.Error, a.Program)
 }
 
 func mentionsID(text, id string) bool {
@@ -363,7 +434,10 @@ func mentionsID(text, id string) bool {
 }
 
 func (q Query) matchesQueue(queue string) bool {
-	return q.Queue == "" || q.Queue == queue || isFailedQueue(q.Queue) && q.Queue == ladder.FailedQueue(queue)
+	if q.Queue == "" || q.Queue == queue {
+		return true
+	}
+	return isFailedQueue(q.Queue) && q.Queue == ladder.FailedQueue(queue)
 }
 
 func (q Query) matchesTime(t time.Time) bool {
@@ -438,7 +512,12 @@ func (j *Journal) Failures(q Query, period time.Duration, zone *time.Location) [
 		all = append(all, *f)
 	}
 	slices.SortFunc(all, func(a, b Failures) int {
-		return cmp.Or(a.From.Compare(b.From), cmp.Compare(b.Attempts(), a.Attempts()), cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Cause, b.Cause))
+		return cmp.Or(
+			a.From.Compare(b.From),
+			cmp.Compare(b.Attempts(), a.Attempts()),
+			cmp.Compare(a.Queue, b.Queue),
+			cmp.Compare(a.Cause, b.Cause),
+		)
 	})
 	return all
 }

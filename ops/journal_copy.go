@@ -21,7 +21,8 @@ import (
 //
 // The error wraps [ErrNoJournal] if one of the two ladders has no journal.
 func (o *Operator) CopyJournal(ctx context.Context, to *Operator) (batches int, err error) {
-	if o.dryRun || to != nil && to.dryRun {
+	targetDryRun := to != nil && to.dryRun
+	if o.dryRun || targetDryRun {
 		return 0, errDryRunUnsupported
 	}
 	if to == nil {

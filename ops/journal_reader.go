@@ -68,7 +68,8 @@ func (r *JournalReader) Read(ctx context.Context) (*Journal, error) {
 	began := time.Now()
 	err := r.client.ReadJournal(ctx, func(from *journal.Reader) error { return r.catchUp(ctx, from) })
 	if errors.Is(err, broker.ErrNoStream) {
-		r.index, r.last = journalindex.Index{}, nil
+		r.index = journalindex.Index{}
+		r.last = nil
 		return nil, noJournalError(r.client.Ladder)
 	}
 	if err != nil {
@@ -97,11 +98,13 @@ func (r *JournalReader) catchUp(ctx context.Context, from *journal.Reader) error
 	r.trimmed = whole.First > 0 && span.First == whole.First
 	if r.last != nil && span.First <= r.last.offset && r.last.offset <= span.Last {
 		r.index.TrimBefore(span.First)
-		if err := r.readSpan(ctx, from, journal.Span{First: r.last.offset, Last: span.Last}); !errors.Is(err, errStreamRecreated) {
+		rest := journal.Span{First: r.last.offset, Last: span.Last}
+		if err := r.readSpan(ctx, from, rest); !errors.Is(err, errStreamRecreated) {
 			return err
 		}
 	}
-	r.index, r.last = journalindex.Index{}, nil
+	r.index = journalindex.Index{}
+	r.last = nil
 	return r.readSpan(ctx, from, span)
 }
 

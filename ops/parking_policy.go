@@ -38,7 +38,17 @@ type ParkingPolicy struct {
 // Command returns the shell command that sets the policy. Declare the unroutable exchange and the
 // parking queue first; see [ladder.Ladder.DeclareParking].
 func (p ParkingPolicy) Command() string {
-	return policy.Command(p.VHost, management.Policy{Name: p.Name, Pattern: p.Pattern, ApplyTo: p.ApplyTo, Priority: p.Priority, Definition: p.Definition})
+	return policy.Command(p.VHost, p.managementPolicy())
+}
+
+func (p ParkingPolicy) managementPolicy() management.Policy {
+	return management.Policy{
+		Name:       p.Name,
+		Pattern:    p.Pattern,
+		ApplyTo:    p.ApplyTo,
+		Priority:   p.Priority,
+		Definition: p.Definition,
+	}
 }
 
 // ParkingPolicy returns the policy for the ladder, without setting it. The error wraps
@@ -72,14 +82,14 @@ func (o *Operator) AddParkingPolicy(ctx context.Context) error {
 	if other != nil && other.Definition[topic.AlternateExchange] != o.client.Ladder.UnroutableExchange() {
 		return fmt.Errorf("ladder: %s acts on exchange %s already, and RabbitMQ applies only one policy: add %q: %q to that policy and try again", other, o.client.Ladder.DeliveryExchange(), topic.AlternateExchange, o.client.Ladder.UnroutableExchange())
 	}
-	if err := o.client.WithSession(ctx, func(s *session.Session) error {
-		return broker.Internals.WithBrokerArguments(ctx, o.client.Ladder, s, func(l *ladder.Ladder, ch *amqp.Channel) error { return l.DeclareParking(ctx, ch) })
-	}); err != nil || other != nil {
+	declareParking := func(l *ladder.Ladder, ch *amqp.Channel) error { return l.DeclareParking(ctx, ch) }
+	err = o.client.WithSession(ctx, func(s *session.Session) error {
+		return broker.Internals.WithBrokerArguments(ctx, o.client.Ladder, s, declareParking)
+	})
+	if err != nil || other != nil {
 		return err
 	}
-	return o.client.Management.PutPolicy(ctx, o.client.VHost, management.Policy{
-		Name: parking.Name, Pattern: parking.Pattern, ApplyTo: parking.ApplyTo, Priority: parking.Priority, Definition: parking.Definition,
-	})
+	return o.client.Management.PutPolicy(ctx, o.client.VHost, parking.managementPolicy())
 }
 
 // RemoveParkingPolicy deletes the policy, the unroutable exchange and the parking queue. It ignores
@@ -154,7 +164,9 @@ func (o *Operator) competingPolicy(ctx context.Context) (parking ParkingPolicy, 
 
 func parkingPolicy(l *ladder.Ladder, vhost string) ParkingPolicy {
 	return ParkingPolicy{
-		Name: l.ParkingQueue(), VHost: vhost, ApplyTo: "exchanges",
+		Name:       l.ParkingQueue(),
+		VHost:      vhost,
+		ApplyTo:    "exchanges",
 		Pattern:    "^" + regexp.QuoteMeta(l.DeliveryExchange()) + "$",
 		Definition: map[string]any{topic.AlternateExchange: l.UnroutableExchange()},
 	}

@@ -38,9 +38,14 @@ type Result struct {
 }
 
 func (r *Result) add(other Result) {
-	r.Done, r.Kept, r.DroppedUserIDs = r.Done+other.Done, r.Kept+other.Kept, r.DroppedUserIDs+other.DroppedUserIDs
-	r.Unseen, r.Shared = append(r.Unseen, other.Unseen...), r.Shared || other.Shared
-	r.Errors = append(r.Errors, other.Errors[:min(len(other.Errors), maxResultErrors-len(r.Errors))]...)
+	r.Done += other.Done
+	r.Kept += other.Kept
+	r.DroppedUserIDs += other.DroppedUserIDs
+	r.Unseen = append(r.Unseen, other.Unseen...)
+	r.Shared = r.Shared || other.Shared
+	room := maxResultErrors - len(r.Errors)
+	n := min(len(other.Errors), room)
+	r.Errors = append(r.Errors, other.Errors[:n]...)
 }
 
 func (r *Result) addDone(m *wire.Republished) {
@@ -172,8 +177,11 @@ func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery)
 func listMessages[T any](ctx context.Context, o *Operator, queue string, limit int, parse func(amqp.Delivery) T) ([]T, error) {
 	var all []T
 	size := 0
-	seen, err := o.First(max(limit, 1)).Until(func() bool { return len(all) >= limit || size >= maxListBytes }).scan(ctx, queue, func(raw amqp.Delivery) bool {
-		all, size = append(all, parse(raw)), size+len(raw.Body)
+	isFull := func() bool { return len(all) >= limit || size >= maxListBytes }
+	limited := o.First(max(limit, 1)).Until(isFull)
+	seen, err := limited.scan(ctx, queue, func(raw amqp.Delivery) bool {
+		all = append(all, parse(raw))
+		size += len(raw.Body)
 		return true
 	})
 	if err == nil && o.onCut != nil && seen.Unread > 0 {
@@ -200,7 +208,13 @@ func (o *Operator) readQueue(ctx context.Context, queue string, result *Result, 
 			}
 			return fmt.Errorf("%w, or replay all messages, without a filter or a new destination", limit.err())
 		}
-		r := &reader.Reader{Session: s, Queue: queue, Limit: o.maxMessages, Poll: o.useBasicGet, Done: o.shouldStop}
+		r := &reader.Reader{
+			Session: s,
+			Queue:   queue,
+			Limit:   o.maxMessages,
+			Poll:    o.useBasicGet,
+			Done:    o.shouldStop,
+		}
 		r.OnlyDueMessages = queue != o.client.Ladder.StoppedQueue()
 		if r.Limit == 0 {
 			r.MaxWait = reader.ContentionTimeout

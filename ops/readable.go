@@ -54,8 +54,9 @@ func (o *Operator) checkReadable(ctx context.Context, conn *session.Session, que
 	}
 	s := &snapshot.Snapshot{Broker: snapshot.Broker{Version: conn.Version()}}
 	q, err := o.client.Management.Queue(ctx, o.client.VHost, queue)
+	notQuorum := err == nil && q.Type != string(ladder.Quorum)
 	switch {
-	case errors.Is(err, management.ErrNotFound) || err == nil && q.Type != string(ladder.Quorum):
+	case errors.Is(err, management.ErrNotFound) || notQuorum:
 		return nil, ctx.Err()
 	case err != nil && broker.CanContinueWithoutAPI(ctx, err):
 		o.client.Logger.WarnContext(ctx, "ladder: could not check whether a policy hides or deletes messages that are put back, reading the queue anyway", "queue", queue, "error", err)
@@ -82,10 +83,18 @@ func excludeFrom(p snapshot.PolicyValue) string {
 }
 
 func deliveryLimitOf(s *snapshot.Snapshot, q management.Queue) *deliveryLimit {
-	const key, defaultSince4, harmless = "delivery-limit", 20, 100_000
+	const (
+		key           = "delivery-limit"
+		defaultSince4 = 20
+		harmless      = 100_000
+	)
 	setting := s.Setting(q, key)
 	if setting == nil && s.Policies.Known() && version.AtLeast(s.Broker.Version, 4, 0, 0) {
-		return &deliveryLimit{q.Name, "give the queue a policy with a delivery-limit of 2147483647", defaultSince4}
+		return &deliveryLimit{
+			queue:  q.Name,
+			remedy: "give the queue a policy with a delivery-limit of 2147483647",
+			value:  defaultSince4,
+		}
 	}
 	if !snapshot.IsEffectiveDeliveryLimit(setting) {
 		return nil
@@ -107,7 +116,8 @@ func deliveryLimitOf(s *snapshot.Snapshot, q management.Queue) *deliveryLimit {
 // chosen all messages and none of o's settings leaves some behind.
 func (o *Operator) takingAll(choosesAll bool) *Operator {
 	other := *o
-	other.takesAll = choosesAll && !o.dryRun && o.maxMessages == 0 && o.shouldStop == nil
+	mayLeaveSome := o.dryRun || o.maxMessages != 0 || o.shouldStop != nil
+	other.takesAll = choosesAll && !mayLeaveSome
 	return &other
 }
 

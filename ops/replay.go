@@ -66,7 +66,16 @@ func (o *Operator) withReplayer(ctx context.Context, to *Operator, f func(*repla
 	if err := o.checkRate(); err != nil {
 		return result, err
 	}
-	p := &replayer{from: o, limiter: &backpressure.Limiter{Client: &to.client, Rate: o.replayRate, DryRun: o.dryRun, OnUnchecked: o.onUnseen}, reportedFull: map[backpressure.FullError]bool{}}
+	p := &replayer{
+		from: o,
+		limiter: &backpressure.Limiter{
+			Client:      &to.client,
+			Rate:        o.replayRate,
+			DryRun:      o.dryRun,
+			OnUnchecked: o.onUnseen,
+		},
+		reportedFull: map[backpressure.FullError]bool{},
+	}
 	p.exchanges = broker.ReplayExchanges{Client: &to.client, OnRefused: func(queue string, err error) {
 		p.limiter.ReportUnchecked("whether the dead-letter exchange of queue " + queue + " would route these messages, which got the queue's name as their key: " + err.Error())
 	}}
@@ -75,7 +84,9 @@ func (o *Operator) withReplayer(ctx context.Context, to *Operator, f func(*repla
 	}
 	defer func() { // deferred, because a user's callback can panic
 		p.exchanges.Close(ctx, p.limiter.Session())
-		err = errors.Join(err, p.publisher.Close(context.WithoutCancel(ctx)), p.limiter.Close(context.WithoutCancel(ctx)))
+		publisherErr := p.publisher.Close(context.WithoutCancel(ctx))
+		limiterErr := p.limiter.Close(context.WithoutCancel(ctx))
+		err = errors.Join(err, publisherErr, limiterErr)
 	}()
 	err = f(p)
 	p.result.Unseen = p.limiter.Unchecked
@@ -83,7 +94,10 @@ func (o *Operator) withReplayer(ctx context.Context, to *Operator, f func(*repla
 }
 
 func (o *Operator) checkRate() error {
-	if o.replayRate != 0 && (o.replayRate < backpressure.MinRate || math.IsNaN(o.replayRate) || math.IsInf(o.replayRate, 0)) {
+	if o.replayRate == 0 {
+		return nil
+	}
+	if o.replayRate < backpressure.MinRate || math.IsNaN(o.replayRate) || math.IsInf(o.replayRate, 0) {
 		return fmt.Errorf("%w: rate %v: must be at least %v messages a second", ladder.ErrInvalidConfig, o.replayRate, backpressure.MinRate)
 	}
 	return nil
@@ -143,7 +157,10 @@ func withGracePeriod(ctx context.Context, period time.Duration) (context.Context
 		_ = await.Sleep(longer, period)
 		cancel(context.Cause(ctx))
 	})
-	return longer, func() { stop(); cancel(nil) }
+	return longer, func() {
+		stop()
+		cancel(nil)
+	}
 }
 
 func (p *replayer) sendThrottled(ctx context.Context, r *reader.Reader, outgoing []*replayMessage) error {
@@ -159,7 +176,8 @@ func (p *replayer) sendThrottled(ctx context.Context, r *reader.Reader, outgoing
 				err = p.afterSend(ctx, p.result.Kept-p.nacked-unsent)
 			}
 		} else {
-			n, err = 1, p.handleRefusal(r, outgoing[0], err)
+			n = 1
+			err = p.handleRefusal(r, outgoing[0], err)
 		}
 		if err != nil {
 			return err
@@ -270,7 +288,8 @@ func (p *replayer) recordSent(messages []*replayMessage, errs []error, sent time
 // published through the default exchange.
 func needsReplayExchange(m *wire.Republished) bool {
 	origin, _ := wire.ParseOrigin(m.Delivery.Headers, m.Destination)
-	return m.Delivery.Exchange != "" && m.Delivery.RoutingKey != m.Queue || len(origin.CC) > 0 || m.Delivery.Headers["CC"] != nil
+	losesKey := m.Delivery.Exchange != "" && m.Delivery.RoutingKey != m.Queue
+	return losesKey || len(origin.CC) > 0 || m.Delivery.Headers["CC"] != nil
 }
 
 func (p *replayer) explainUnroutable(err error, m wire.Republished) error {
@@ -288,7 +307,9 @@ func (p *replayer) explainUnroutable(err error, m wire.Republished) error {
 // publisher avoids holding queues, because messages in them could not be moved again.
 func (o *Operator) openPublisher(ctx context.Context) (*ladder.Publisher, error) {
 	p, err := ladder.NewPublisher(broker.Internals.WithoutHolding(o.client.Ladder), ladder.PublisherConfig{
-		Connection: o.config.Connection, Passive: true, Timeout: deadline.Limit(ctx),
+		Connection:      o.config.Connection,
+		Passive:         true,
+		Timeout:         deadline.Limit(ctx),
 		MaxMessageBytes: math.MaxInt, // republish any size that the broker accepts
 	})
 	if err != nil {

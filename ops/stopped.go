@@ -56,7 +56,8 @@ func (o *Operator) ReplayStopped(ctx context.Context, config ReplayStoppedConfig
 	defer func() { end(result.Done, err) }()
 	err = o.withStopped(ctx, func(routes *snapshot.Resolver) (err error) {
 		result, err = o.withReplayer(ctx, o, func(p *replayer) (err error) {
-			p.progress, p.limiter.Indirect = config.Progress, true
+			p.progress = config.Progress
+			p.limiter.Indirect = true
 			r := stoppedReplay{replayer: p, config: config, choose: choose, routes: routes}
 			if !config.Now {
 				if r.clockMargin, err = o.measureClockMargin(ctx); err != nil {
@@ -87,7 +88,8 @@ func (r stoppedReplay) prepare(raw amqp.Delivery) (*replayMessage, error) {
 	// As before its stop, a message needs no queue until it is due.
 	destination, bound := r.routes.Resolve(cmp.Or(r.config.To, address), d)
 	isDue := r.config.Now || time.Until(d.NotBefore.Add(r.clockMargin)) <= 0
-	if !bound && (isDue || r.config.To != "") {
+	needsQueue := isDue || r.config.To != ""
+	if needsQueue && !bound {
 		return nil, fmt.Errorf("%s: %w: %s", wire.DescribeMessage(d.MessageId), ErrUnbound, r.routes.Describe(destination))
 	}
 	if entry.IsRetry(destination) {
@@ -95,7 +97,11 @@ func (r stoppedReplay) prepare(raw amqp.Delivery) (*replayMessage, error) {
 	}
 	note, due := r.from.newStoppedNote(&shown)
 	m := &replayMessage{note: &note, Republished: wire.Republished{
-		Delivery: &d.Delivery, Destination: destination, NotBefore: d.NotBefore, Margin: r.clockMargin, KeepUserID: !r.config.DropUserIDs,
+		Delivery:    &d.Delivery,
+		Destination: destination,
+		NotBefore:   d.NotBefore,
+		Margin:      r.clockMargin,
+		KeepUserID:  !r.config.DropUserIDs,
 	}}
 	if r.config.Now && time.Until(d.NotBefore) > 0 {
 		m.NotBefore = time.Time{}
@@ -140,7 +146,12 @@ func (o *Operator) moveStopped(ctx context.Context, to *Operator) (Result, error
 		p.failFast = true
 		return p.replayQueue(ctx, o.client.Ladder.StoppedQueue(), func(raw amqp.Delivery) (*replayMessage, error) {
 			address, d := o.parseStopped(raw)
-			return &replayMessage{Republished: wire.Republished{Delivery: &d.Delivery, Target: wire.ToStopped, Destination: address, NotBefore: d.NotBefore}}, nil
+			return &replayMessage{Republished: wire.Republished{
+				Delivery:    &d.Delivery,
+				Target:      wire.ToStopped,
+				Destination: address,
+				NotBefore:   d.NotBefore,
+			}}, nil
 		})
 	})
 }
@@ -194,7 +205,9 @@ func (o *Operator) CountStopped(ctx context.Context) (n int64, exists bool, err 
 	}
 	err = o.client.WithSession(ctx, func(s *session.Session) error {
 		state, err := broker.Count(ctx, s, name)
-		if n, exists = int64(state.Messages), err == nil; exists || broker.IsNotFound(err) {
+		n = int64(state.Messages)
+		exists = err == nil
+		if exists || broker.IsNotFound(err) {
 			return nil
 		}
 		return broker.WrapError(ctx, "look into queue "+name, session.Explain(err))
