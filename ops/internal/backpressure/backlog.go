@@ -30,14 +30,19 @@ const (
 	// A queue with a TTL is allowed one more ready message for every sentPerExtraBacklog messages
 	// sent, up to maxExtraBacklog more. Consumers that have taken 500 messages must be making
 	// progress, because a usual prefetch count is lower.
-	sentPerExtraBacklog, maxExtraBacklog = 500, 100
+	sentPerExtraBacklog = 500
+	maxExtraBacklog     = 100
 )
 
 // mustPreventExpiry reports whether the replay must slow down so that messages do not expire. If
 // the queue has a dead-letter exchange, expired messages are not lost. The replay then slows down
 // only if consumers have a chance to take the messages in time.
 func (q *queue) mustPreventExpiry() bool {
-	return q.limits.hasTTL && (!q.limits.hasDeadLetterExchange || q.consumers > 0 && q.limits.ttl >= minTTL)
+	if !q.limits.hasTTL {
+		return false
+	}
+	canConsumeInTime := q.consumers > 0 && q.limits.ttl >= minTTL
+	return !q.limits.hasDeadLetterExchange || canConsumeInTime
 }
 
 // maxTTLBacklog returns how many messages may be ready in a queue with a TTL. It assumes that
@@ -46,7 +51,9 @@ func (q *queue) maxTTLBacklog() int64 {
 	if q.consumers == 0 || q.limits.ttl < minTTL {
 		return 0
 	}
-	return max(int64(q.limits.ttl/drainTimeout), 1) + min(q.totalSent/sentPerExtraBacklog, maxExtraBacklog)
+	base := max(int64(q.limits.ttl/drainTimeout), 1)
+	extra := min(q.totalSent/sentPerExtraBacklog, maxExtraBacklog)
+	return base + extra
 }
 
 // maxBacklog returns how many messages may be ready after the next batch.
@@ -100,8 +107,12 @@ func (q *queue) checkBacklogTimeout(waited time.Duration) error {
 // or were dropped. The check cannot be left to the next batch, because that batch may come after
 // the messages have expired, or never.
 func (q *queue) verifyAfterSend(ctx context.Context, sent int) error {
-	expectGrowth := q.infersLimits() && (q.slowConsumers || q.consumers == 0 && !q.limits.hasTTL && !q.limiter.Indirect)
-	if q.limiter.DryRun || sent <= 0 || !expectGrowth && !q.mustPreventExpiry() {
+	if q.limiter.DryRun || sent <= 0 {
+		return nil
+	}
+	accumulates := q.consumers == 0 && !q.limits.hasTTL && !q.limiter.Indirect
+	expectGrowth := q.infersLimits() && (q.slowConsumers || accumulates)
+	if !expectGrowth && !q.mustPreventExpiry() {
 		return nil
 	}
 	before := q.ready
@@ -109,13 +120,15 @@ func (q *queue) verifyAfterSend(ctx context.Context, sent int) error {
 		if err := q.count(ctx); err != nil {
 			return err
 		}
-		if q.uncountable || q.consumers > 0 && !q.slowConsumers || q.ready >= before+sent {
+		consumersKeepUp := q.consumers > 0 && !q.slowConsumers
+		if q.uncountable || consumersKeepUp || q.ready >= before+sent {
 			expectGrowth = false
 		}
 		switch {
 		case q.fullErr != nil:
 		case expectGrowth && time.Since(began) > noConsumerTimeout/4:
-			expectGrowth, q.fullErr = false, q.handleMissingGrowth(q.ready-before, sent)
+			expectGrowth = false
+			q.fullErr = q.handleMissingGrowth(q.ready-before, sent)
 		case expectGrowth:
 		case !q.mustPreventExpiry() || int64(q.ready) < max(q.maxTTLBacklog(), 1):
 			return nil
@@ -137,7 +150,8 @@ func (q *queue) handleMissingGrowth(grown, sent int) error {
 	if !q.hadConsumer || q.mayBeAtLimit() {
 		return q.newFullError(growth + ". A policy may have dropped or refused messages: set the management URL, and replay the rest")
 	}
-	q.slowConsumers, q.unreachedLength = false, q.maxReady+1
+	q.slowConsumers = false
+	q.unreachedLength = q.maxReady + 1
 	q.limiter.ReportUnchecked(fmt.Sprintf("whether a consumer took messages of queue %s or a policy dropped them: it %s", q.name, growth))
 	return nil
 }

@@ -121,7 +121,8 @@ func (l *Limiter) reserve(ctx context.Context, loads []Load, limit, numLater int
 		for _, name := range load.queues {
 			q, err := l.queue(ctx, name)
 			if err == nil && !measured[name] {
-				measured[name], err = true, q.measure(ctx, loads[n:], numLater)
+				err = q.measure(ctx, loads[n:], numLater)
+				measured[name] = true
 			}
 			fits := false
 			if err == nil {

@@ -41,9 +41,13 @@ func limitsOf(kind, brokerVersion string, setting func(key string) (int64, bool)
 		}
 		return unlimited
 	}
-	l := limits{amount: amount{limit("max-length"), limit("max-length-bytes")}, countsHeaders: kind == "quorum" && !version.Before(brokerVersion, 4, 0, 0)}
+	l := limits{
+		amount:        amount{messages: limit("max-length"), bytes: limit("max-length-bytes")},
+		countsHeaders: kind == "quorum" && !version.Before(brokerVersion, 4, 0, 0),
+	}
 	if ms := limit("message-ttl"); ms < int64(unlimited/time.Millisecond) {
-		l.hasTTL, l.ttl = true, time.Duration(ms)*time.Millisecond
+		l.hasTTL = true
+		l.ttl = time.Duration(ms) * time.Millisecond
 	}
 	return l
 }
@@ -75,7 +79,8 @@ func (l limits) size(load Load) amount {
 // loadLimits reads the queue's limits from the management API. If the API is unavailable,
 // loadLimits uses AMQP, which reveals the queue's arguments but not its policies.
 func (q *queue) loadLimits(ctx context.Context) error {
-	l, why := q.limiter, "this needs the management API"
+	l := q.limiter
+	why := "this needs the management API"
 	if l.Client.Management != nil {
 		err := q.refreshFromAPI(ctx)
 		if err == nil || !broker.CanContinueWithoutAPI(ctx, err) {
@@ -85,8 +90,10 @@ func (q *queue) loadLimits(ctx context.Context) error {
 	}
 	facts, _ := declare.DiscoverQueue(ctx, l.session, q.name, map[string]any{})
 	kind, _ := facts.Arguments["x-queue-type"].(string)
-	q.limits = limitsOf(kind, l.session.Version(), func(key string) (int64, bool) { return table.Integer(facts.Arguments["x-"+key]) })
-	q.limits.hasDeadLetterExchange, q.policiesUnknown = facts.Arguments["x-dead-letter-exchange"] != nil, true
+	argument := func(key string) (int64, bool) { return table.Integer(facts.Arguments["x-"+key]) }
+	q.limits = limitsOf(kind, l.session.Version(), argument)
+	q.limits.hasDeadLetterExchange = facts.Arguments["x-dead-letter-exchange"] != nil
+	q.policiesUnknown = true
 	if facts.Arguments != nil {
 		l.ReportUnchecked(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %s", q.name, why))
 		return nil
@@ -116,12 +123,15 @@ func (q *queue) refreshFromAPI(ctx context.Context) error {
 	s := &snapshot.Snapshot{Broker: snapshot.Broker{Version: q.limiter.session.Version()}}
 	// If the policies cannot be read, Setting uses the effective policy in the queue's statistics.
 	err = snapshot.ReadPolicies(ctx, at, s)
-	if q.policiesUnknown = err != nil && found.Effective == nil && found.Messages == nil; q.policiesUnknown {
+	q.policiesUnknown = err != nil && found.Effective == nil && found.Messages == nil
+	if q.policiesUnknown {
 		q.limiter.ReportUnchecked(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %v", q.name, err))
 	}
-	q.limits = limitsOf(found.Type, s.Broker.Version, func(key string) (int64, bool) { return snapshot.Integer(s.Setting(found, key)) })
+	setting := func(key string) (int64, bool) { return snapshot.Integer(s.Setting(found, key)) }
+	q.limits = limitsOf(found.Type, s.Broker.Version, setting)
 	q.limits.hasDeadLetterExchange = s.Setting(found, "dead-letter-exchange") != nil
-	q.refreshedAt, q.reported = time.Now(), nil
+	q.refreshedAt = time.Now()
+	q.reported = nil
 	if found.Ready != nil && found.ReadyBytes != nil {
 		q.reported = &amount{*found.Ready, *found.ReadyBytes}
 	}

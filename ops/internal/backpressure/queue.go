@@ -71,8 +71,11 @@ func (q *queue) measure(ctx context.Context, loads []Load, numLater int) error {
 	if q.fullErr != nil {
 		return nil //nolint:nilerr // hasRoomFor returns fullErr
 	}
-	if !q.refreshedAt.IsZero() && time.Since(q.refreshedAt) > refreshInterval && q.refreshFromAPI(ctx) != nil {
-		q.refreshedAt, q.reported = time.Time{}, nil // the limits that are known still apply
+	refreshDue := !q.refreshedAt.IsZero() && time.Since(q.refreshedAt) > refreshInterval
+	if refreshDue && q.refreshFromAPI(ctx) != nil {
+		// The limits that are known still apply.
+		q.refreshedAt = time.Time{}
+		q.reported = nil
 	}
 	if !q.limits.exist() && !q.infersLimits() {
 		return nil
@@ -110,7 +113,9 @@ func (q *queue) count(ctx context.Context) error {
 	if state.Messages < q.stalledLength {
 		q.stalledSince = time.Time{}
 	}
-	q.ready, q.consumers, q.maxReady = state.Messages, state.Consumers, max(q.maxReady, state.Messages)
+	q.ready = state.Messages
+	q.consumers = state.Consumers
+	q.maxReady = max(q.maxReady, state.Messages)
 	return nil
 }
 
@@ -128,10 +133,13 @@ func (q *queue) estimateUsed() {
 		inTransit = q.sentWithin(entryTransitTime)
 	}
 	if q.ready == 0 {
-		q.sinceEmpty, q.emptyAt, q.hadConsumer = inTransit, time.Now(), false
+		q.sinceEmpty = inTransit
+		q.emptyAt = time.Now()
+		q.hadConsumer = false
 	}
 	q.hadConsumer = q.hadConsumer || q.consumers > 0
-	q.used, q.bytesKnown = amount{messages: int64(q.ready) + inTransit.messages}, true
+	q.used = amount{messages: int64(q.ready) + inTransit.messages}
+	q.bytesKnown = true
 	switch {
 	case q.limits.bytes == unlimited:
 	case q.ready == 0:
@@ -145,7 +153,8 @@ func (q *queue) estimateUsed() {
 		q.bytesKnown = false
 	default:
 		all := q.reported.plus(q.sentWithin(broker.MaxStatisticsAge))
-		q.used.bytes, q.bytesKnown = all.bytes, all.messages >= int64(q.ready)
+		q.used.bytes = all.bytes
+		q.bytesKnown = all.messages >= int64(q.ready)
 	}
 }
 
@@ -161,7 +170,9 @@ func (q *queue) sentWithin(age time.Duration) (sum amount) {
 // hasRoomFor reports whether a message fits now. It returns an error if waiting would not help. The
 // replay waits for room only for the first message of a batch.
 func (q *queue) hasRoomFor(load Load, first bool) (bool, error) {
-	size, taken := q.limits.size(load), q.used.plus(q.reserved)
+	size := q.limits.size(load)
+	taken := q.used.plus(q.reserved)
+	withinAllowance := taken.messages == 0 || taken.plus(size).within(q.allowed)
 	backlog := q.maxBacklog()
 	backlogFull := int64(q.ready)+q.reserved.messages >= backlog
 	switch {
@@ -171,12 +182,15 @@ func (q *queue) hasRoomFor(load Load, first bool) (bool, error) {
 		return true, nil
 	case !size.within(q.limits.amount):
 		return false, q.newFullError("some messages exceed that by themselves: raise the limit, and replay again")
-	case !backlogFull && q.bytesKnown && (taken.messages == 0 || taken.plus(size).within(q.allowed)), q.limiter.DryRun && q.consumers > 0 && backlog > 0:
+	case !backlogFull && q.bytesKnown && withinAllowance:
+		return true, nil
+	case q.limiter.DryRun && q.consumers > 0 && backlog > 0:
 		return true, nil
 	case !first:
 		return false, nil
 	case q.stalledSince.IsZero():
-		q.stalledSince, q.stalledLength = time.Now(), q.ready
+		q.stalledSince = time.Now()
+		q.stalledLength = q.ready
 	}
 	if backlogFull {
 		q.fullErr = q.checkBacklogTimeout(time.Since(q.stalledSince))
@@ -195,10 +209,11 @@ func (q *queue) checkFullTimeout(waited time.Duration) error {
 			wait = broker.MaxStatisticsAge
 		}
 	}
+	skipWait := q.limiter.DryRun && q.bytesKnown
 	switch {
 	case q.consumers > 0 && waited > drainTimeout:
 		return q.newFullError(fmt.Sprintf("%s. It has not shrunk for %s: replay the rest when it has, or raise the limit", state, drainTimeout))
-	case q.consumers == 0 && (waited > wait || q.limiter.DryRun && q.bytesKnown):
+	case q.consumers == 0 && (waited > wait || skipWait):
 		return q.newFullError(state + ". It has no consumer: start one or raise the limit, and replay the rest" + noConsumerHint)
 	}
 	return nil
@@ -209,7 +224,8 @@ func (q *queue) newFullError(reason string) error {
 }
 
 func (q *queue) reserve(load Load) {
-	q.reserved, q.stalledSince = q.reserved.plus(q.limits.size(load)), time.Time{}
+	q.reserved = q.reserved.plus(q.limits.size(load))
+	q.stalledSince = time.Time{}
 }
 
 // commitReserved records the reserved messages as sent, and returns their number.
@@ -223,6 +239,8 @@ func (q *queue) commitReserved() int {
 		fresh = len(q.recent)
 	}
 	q.recent = append(q.recent[fresh:], sentBatch{q.reserved, time.Now()})
-	q.sinceEmpty, q.reserved, q.totalSent = q.sinceEmpty.plus(q.reserved), amount{}, q.totalSent+n
+	q.sinceEmpty = q.sinceEmpty.plus(q.reserved)
+	q.totalSent += n
+	q.reserved = amount{}
 	return int(n)
 }
