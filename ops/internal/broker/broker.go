@@ -59,7 +59,10 @@ func CanContinueWithoutAPI(ctx context.Context, err error) bool {
 
 // WithContextCause adds context.Cause(ctx) to a non-nil err if ctx has ended.
 func WithContextCause(ctx context.Context, err error) error {
-	if err == nil || ctx.Err() == nil || errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx)) {
+	if err == nil || ctx.Err() == nil {
+		return err
+	}
+	if errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx)) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", context.Cause(ctx), err)

@@ -25,5 +25,11 @@ type Format struct {
 // FormatOf returns the format of a ladder.
 func FormatOf(l *ladder.Ladder) Format {
 	own := l.Config().Format == ladder.FormatLadder
-	return Format{Parks: own, ViaExchanges: !own, HasDueTimes: own, ConfigurableSize: own, Prefixed: own}
+	return Format{
+		Parks:            own,
+		ViaExchanges:     !own,
+		HasDueTimes:      own,
+		ConfigurableSize: own,
+		Prefixed:         own,
+	}
 }

@@ -24,7 +24,9 @@ func hasParking(l *ladder.Ladder, t ladder.Topology) bool {
 // MergeTopologies returns the objects of two topologies. It can reuse the memory of the first.
 func MergeTopologies(a, b ladder.Topology) ladder.Topology {
 	return ladder.Topology{
-		Exchanges: append(a.Exchanges, b.Exchanges...), Queues: append(a.Queues, b.Queues...), Bindings: append(a.Bindings, b.Bindings...),
+		Exchanges: append(a.Exchanges, b.Exchanges...),
+		Queues:    append(a.Queues, b.Queues...),
+		Bindings:  append(a.Bindings, b.Bindings...),
 	}
 }
 
@@ -64,5 +66,8 @@ func (c *Client) OwnsQueue(queue string) bool {
 	if strings.HasPrefix(queue, c.Ladder.String()+".") {
 		return true
 	}
-	return !c.Format.Prefixed && (queue == c.Ladder.ParkingQueue() || slices.Contains(LevelsOf(c.Ladder), queue))
+	if c.Format.Prefixed {
+		return false
+	}
+	return queue == c.Ladder.ParkingQueue() || slices.Contains(LevelsOf(c.Ladder), queue)
 }

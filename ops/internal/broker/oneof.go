@@ -15,7 +15,8 @@ func OneOf(names []string) string {
 		var s sequence
 		for name != "" {
 			_, size := utf8.DecodeRuneInString(name)
-			s, name = append(s, regexp.QuoteMeta(name[:size])), name[size:]
+			s = append(s, regexp.QuoteMeta(name[:size]))
+			name = name[size:]
 		}
 		all = append(all, s)
 	}
@@ -94,7 +95,8 @@ func groupBy(all []sequence, key func(sequence) string) (groups [][]sequence) {
 	index := map[string]int{}
 	for _, s := range all {
 		if _, known := index[key(s)]; !known {
-			index[key(s)], groups = len(groups), append(groups, nil)
+			index[key(s)] = len(groups)
+			groups = append(groups, nil)
 		}
 		groups[index[key(s)]] = append(groups[index[key(s)]], s)
 	}

@@ -31,10 +31,12 @@ func (c *Client) RequireSameCluster(ctx context.Context, api *management.Client)
 	var user string
 	var shown bool
 	if err := c.WithSession(ctx, func(s *session.Session) error {
-		if ours, theirs := s.Cluster(), overview.ClusterName; areDifferentClusters(ours, theirs) {
+		ours, theirs := s.Cluster(), overview.ClusterName
+		if areDifferentClusters(ours, theirs) {
 			return fmt.Errorf("%w: ManagementURL %s belongs to cluster %q, but the AMQP URL to cluster %q", ladder.ErrInvalidConfig, api, theirs, ours)
 		}
-		user, shown = s.User, showsAddress(ctx, api, s)
+		user = s.User
+		shown = showsAddress(ctx, api, s)
 		return nil
 	}); err != nil || shown {
 		return err
@@ -48,7 +50,11 @@ func (c *Client) RequireSameCluster(ctx context.Context, api *management.Client)
 // areDifferentClusters reports whether two cluster names prove that the clusters differ. Default
 // names, such as rabbit@host, prove nothing, because each node of a cluster reports its own.
 func areDifferentClusters(a, b string) bool {
-	return a != b && a != "" && b != "" && (!strings.Contains(a, "@") || !strings.Contains(b, "@"))
+	if a == b || a == "" || b == "" {
+		return false
+	}
+	bothDefault := strings.Contains(a, "@") && strings.Contains(b, "@")
+	return !bothDefault
 }
 
 // showsAddress reports whether the API lists a connection from the session's address and port. Such
@@ -79,7 +85,8 @@ func (c *Client) isOtherBroker(ctx context.Context, api *management.Client, user
 // mayUseToken reports whether the password can be a JSON web token. The broker then takes the
 // user's name from the token.
 func (c *Client) mayUseToken() bool {
-	return c.Session.SASL != nil || slices.ContainsFunc(c.Session.URLs, func(url string) bool { return strings.Contains(url, ":eyJ") })
+	hasToken := func(url string) bool { return strings.Contains(url, ":eyJ") }
+	return c.Session.SASL != nil || slices.ContainsFunc(c.Session.URLs, hasToken)
 }
 
 // tracksOurConnections reports whether the API shows our connections opening and closing. A load
