@@ -76,7 +76,9 @@ func (c *Cleanup) Run(ctx context.Context) (err error) {
 // deleteReplayExchanges deletes the temporary exchanges of replays. A running replay loses nothing,
 // because a message that cannot be published stays in the failed or parking queue.
 func (c *Cleanup) deleteReplayExchanges(ctx context.Context) error {
-	names, err := c.Management.Names(ctx, "exchanges", c.VHost, regexp.MustCompile("^"+regexp.QuoteMeta(c.Ladder.String()+wire.ReplayInfix)))
+	prefix := c.Ladder.String() + wire.ReplayInfix
+	pattern := regexp.MustCompile("^" + regexp.QuoteMeta(prefix))
+	names, err := c.Management.Names(ctx, "exchanges", c.VHost, pattern)
 	if err != nil || len(names) == 0 {
 		return err
 	}
@@ -195,14 +197,16 @@ func (c *Cleanup) targetExists(ctx context.Context, s *session.Session, names en
 	if queue := names.Target(); queue != "" && entry.CanLookFor(queue, c.VHost) {
 		_, err := broker.DepthOf(ctx, s, queue)
 		refused, _ := broker.AsRefusal(err)
-		return err == nil || refused != nil && refused.Code == amqp.ResourceLocked, nil
+		locked := refused != nil && refused.Code == amqp.ResourceLocked
+		return err == nil || locked, nil
 	}
 	if time.Since(c.listedAt) > time.Second {
 		queues, err := c.Management.Names(ctx, "queues", c.VHost, regexp.MustCompile("."))
 		if err != nil {
 			return false, err
 		}
-		c.listed, c.listedAt = map[entry.Names]bool{}, time.Now()
+		c.listed = map[entry.Names]bool{}
+		c.listedAt = time.Now()
 		for _, queue := range queues {
 			c.listed[entry.Of(names.Ladder, queue)] = true
 		}
@@ -212,7 +216,8 @@ func (c *Cleanup) targetExists(ctx context.Context, s *session.Session, names en
 
 func (c *Cleanup) restoreBindings(ctx context.Context, s *session.Session, name string) error {
 	for _, b := range c.removedBindings[name] {
-		if err := s.Do(ctx, func(ch *amqp.Channel) error { return bind(ch, b) }); err != nil && !broker.IsNotFound(err) {
+		err := s.Do(ctx, func(ch *amqp.Channel) error { return bind(ch, b) })
+		if err != nil && !broker.IsNotFound(err) {
 			return broker.WrapError(ctx, "bind "+b.DestinationType+" "+b.Destination, session.Explain(err))
 		}
 	}
@@ -278,8 +283,8 @@ func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e snapsho
 	if slices.Contains(e.Exchanges, name) {
 		c.Exchanges = append(c.Exchanges, name)
 	}
-	others := slices.DeleteFunc([]string{e.Names.Bypass(), string(e.Names.Switching()), string(e.Names.Isolated())},
-		func(exchange string) bool { return !slices.Contains(e.Exchanges, exchange) })
+	others := []string{e.Names.Bypass(), string(e.Names.Switching()), string(e.Names.Isolated())}
+	others = slices.DeleteFunc(others, func(exchange string) bool { return !slices.Contains(e.Exchanges, exchange) })
 	if err := c.deleteExchanges(ctx, s, others); err != nil {
 		return err
 	}

@@ -36,7 +36,12 @@ type JournalCopy struct {
 
 // NewJournalCopy reads the target's existing batches. The error can be [broker.ErrNoStream].
 func NewJournalCopy(ctx context.Context, to *broker.Client) (*JournalCopy, error) {
-	c := &JournalCopy{to: to, seed: maphash.MakeSeed(), known: map[uint64]struct{}{}, writeTimeout: cmp.Or(deadline.Limit(ctx), to.Session.SetupTimeout)}
+	c := &JournalCopy{
+		to:           to,
+		seed:         maphash.MakeSeed(),
+		known:        map[uint64]struct{}{},
+		writeTimeout: cmp.Or(deadline.Limit(ctx), to.Session.SetupTimeout),
+	}
 	return c, eachBatch(ctx, to, func(body []byte) error {
 		c.addIfNew(body)
 		return nil
@@ -66,7 +71,8 @@ func (c *JournalCopy) From(ctx context.Context, from *broker.Client) error {
 	return c.to.WithSession(ctx, func(sess *session.Session) error {
 		stop := context.AfterFunc(ctx, func() { sess.Drop(ctx.Err()) }) // ends a write that is stuck
 		defer stop()
-		c.sess, c.returned = sess, sess.Channel.NotifyReturn(make(chan amqp.Return, maxUnconfirmedBatches))
+		c.sess = sess
+		c.returned = sess.Channel.NotifyReturn(make(chan amqp.Return, maxUnconfirmedBatches))
 		if err := c.withWriteTimeout(func() error { return sess.Channel.Confirm(false) }); err != nil {
 			return err
 		}
@@ -123,6 +129,7 @@ func (c *JournalCopy) awaitConfirms() error {
 	if len(c.returned) > 0 {
 		return fmt.Errorf("%w: the stream, or the binding from its exchange", session.ErrMissing)
 	}
-	c.Copied, c.pending = c.Copied+len(c.pending), c.pending[:0]
+	c.Copied += len(c.pending)
+	c.pending = c.pending[:0]
 	return nil
 }

@@ -100,7 +100,9 @@ func (p Pause) setMarker(ctx context.Context, s *session.Session, marker string)
 	// must be replaced. We use no-wait, so that the marker is missing only briefly.
 	return runStep(ctx, s, "change the pause, which may have ended: declare exchange "+marker, func(ch *amqp.Channel) error {
 		if p.For > 0 {
-			if err := errors.Join(ch.ExchangeDelete(marker, false, true), ch.ExchangeDeclare(marker, "fanout", true, true, true, true, since)); err != nil {
+			deleteErr := ch.ExchangeDelete(marker, false, true)
+			declareErr := ch.ExchangeDeclare(marker, "fanout", true, true, true, true, since)
+			if err := errors.Join(deleteErr, declareErr); err != nil {
 				return err
 			}
 		}
@@ -118,7 +120,8 @@ func (p Pause) storeNote(ch *amqp.Channel) error {
 			return err
 		}
 	}
-	if err := ch.ExchangeDeclare(name, "fanout", true, true, false, false, amqp.Table{entry.PausedBy: p.By, entry.PausedWhy: p.Note}); err != nil {
+	arguments := amqp.Table{entry.PausedBy: p.By, entry.PausedWhy: p.Note}
+	if err := ch.ExchangeDeclare(name, "fanout", true, true, false, false, arguments); err != nil {
 		return err
 	}
 	return ch.ExchangeBind(string(p.Names.Paused()), "", name, false, nil)
@@ -132,7 +135,8 @@ func (p Pause) startTimer(ch *amqp.Channel) error {
 	}
 	until := timeArgument(entry.PausedUntil, time.Now().Add(p.For))
 	expires := (p.For + time.Millisecond - 1).Milliseconds()
-	if _, err := ch.QueueDeclare(timer, true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-expires": expires}); err != nil {
+	arguments := amqp.Table{"x-queue-type": "quorum", "x-expires": expires}
+	if _, err := ch.QueueDeclare(timer, true, false, false, false, arguments); err != nil {
 		return err
 	}
 	for _, marker := range p.markers() {

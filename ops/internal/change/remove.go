@@ -33,7 +33,8 @@ func ListEntries(ctx context.Context, client *broker.Client) (queues, exchanges 
 		for i, prefix := range prefixes {
 			prefixes[i] = regexp.QuoteMeta(strings.TrimSuffix(prefix, "."))
 		}
-		return client.Management.Names(ctx, kind, client.VHost, regexp.MustCompile(broker.AnyPrefix(prefixes...)+"([.-]|$)"))
+		pattern := regexp.MustCompile(broker.AnyPrefix(prefixes...) + "([.-]|$)")
+		return client.Management.Names(ctx, kind, client.VHost, pattern)
 	}
 	all := entry.Names{Ladder: client.Ladder.String()}
 	exchanges, err = list("exchanges", all.Queue(), all.Bypass(),
@@ -152,7 +153,8 @@ func RemoveStopped(ctx context.Context, client *broker.Client) error {
 // The exchange is deleted last. If RemoveJournal fails halfway, the next attempt can then still
 // find the stream without the management API.
 func RemoveJournal(ctx context.Context, client *broker.Client) error {
-	name, configured := []string{client.Ladder.JournalStream()}, client.Ladder.Config().Journal
+	name := []string{client.Ladder.JournalStream()}
+	configured := client.Ladder.Config().Journal
 	switch exists, err := client.HasJournal(ctx); {
 	case errors.Is(err, ladder.ErrAccessRefused) && !configured:
 		return nil // users of a ladder without a journal need no permission for its name
@@ -175,5 +177,8 @@ func hasUnboundExchange(ctx context.Context, client *broker.Client) bool {
 		return false
 	}
 	bindings, err := client.Management.BindingsFrom(ctx, client.VHost, name)
-	return len(bindings) == 0 && (err == nil || errors.Is(err, management.ErrNotFound))
+	if err != nil && !errors.Is(err, management.ErrNotFound) {
+		return false
+	}
+	return len(bindings) == 0
 }
