@@ -82,20 +82,28 @@ func (f *File) objectVisitor(kind ladder.BindingTarget, argument string) func(ob
 // bindingVisitor returns a function that records a binding's source and destination if they are
 // undefined. If an undefined object is transient, the function adds the binding to f.cuts instead.
 func (f *File) bindingVisitor() func(binding, span) {
-	dropped, bound := map[Reference]bool{}, map[Reference]bool{}
+	dropped := map[Reference]bool{}
+	bound := map[Reference]bool{}
 	return func(b binding, at span) {
-		ends := []Reference{{ladder.ToExchange, b.VHost, b.Source}, {ladder.BindingTarget(b.DestinationType), b.VHost, b.Destination}}
+		ends := []Reference{
+			{kind: ladder.ToExchange, VHost: b.VHost, Name: b.Source},
+			{kind: ladder.BindingTarget(b.DestinationType), VHost: b.VHost, Name: b.Destination},
+		}
 		for _, r := range ends {
-			if f.lacks(r) && isTransient(r, b) || f.isOrphanedPresence(r) {
-				if f.cuts = append(f.cuts, at); !dropped[r] {
-					dropped[r], f.Dropped = true, append(f.Dropped, r)
+			missingTransient := f.lacks(r) && isTransient(r, b)
+			if missingTransient || f.isOrphanedPresence(r) {
+				f.cuts = append(f.cuts, at)
+				if !dropped[r] {
+					dropped[r] = true
+					f.Dropped = append(f.Dropped, r)
 				}
 				return
 			}
 		}
 		for _, r := range ends {
 			if f.lacks(r) && !bound[r] {
-				bound[r], f.missingInBindings = true, append(f.missingInBindings, r)
+				bound[r] = true
+				f.missingInBindings = append(f.missingInBindings, r)
 			}
 		}
 	}
@@ -129,7 +137,9 @@ func (f *File) WithExchanges(exchanges []any) ([]byte, error) {
 	var pieces [][]byte
 	from := 0
 	for _, edit := range edits {
-		if pieces, from = append(pieces, f.text[from:edit.from]), edit.to; edit == insertion {
+		pieces = append(pieces, f.text[from:edit.from])
+		from = edit.to
+		if edit == insertion {
 			pieces = append(pieces, added)
 		}
 	}

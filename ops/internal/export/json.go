@@ -11,10 +11,12 @@ import (
 // valueSpans locates the values of a valid JSON object, by key. A json.Decoder would copy them.
 func valueSpans(text []byte) map[string]span {
 	values := map[string]span{}
-	member, colon, depth := 0, 0, 0 // member and colon are the offsets of the current key and its colon
+	var member, colon int // the offsets of the current key and its colon
+	depth := 0
 	for at := 0; at < len(text); at += tokenSize(text[at:]) {
 		c := text[at]
-		if depth == 1 && (c == ',' || c == '}') && colon > member {
+		endsMember := c == ',' || c == '}'
+		if depth == 1 && endsMember && colon > member {
 			var key string
 			_ = json.Unmarshal(text[member:colon], &key) // the caller has validated the JSON
 			value := text[colon+1 : at]
@@ -27,7 +29,8 @@ func valueSpans(text []byte) map[string]span {
 		case '}', ']':
 			depth--
 		}
-		if depth == 1 && (c == '{' || c == ',') {
+		precedesMember := c == '{' || c == ','
+		if depth == 1 && precedesMember {
 			member = at + 1
 		} else if depth == 1 && c == ':' {
 			colon = at
@@ -69,7 +72,9 @@ func indent(pieces [][]byte) []byte {
 }
 
 func format(pieces [][]byte, write func([]byte)) {
-	line, comma, colon := []byte("\n"), []byte(","), []byte(": ")
+	line := []byte("\n")
+	comma := []byte(",")
+	colon := []byte(": ")
 	var opened, separated bool // whether the previous token was an opening bracket, or a comma
 	for _, text := range pieces {
 		for len(text) > 0 {
@@ -82,11 +87,13 @@ func format(pieces [][]byte, write func([]byte)) {
 			case ':':
 				write(colon)
 			case '}', ']':
-				if line = line[:len(line)-2]; !opened {
+				line = line[:len(line)-2]
+				if !opened {
 					write(line)
 				}
 				write(token)
-				opened, separated = false, false
+				opened = false
+				separated = false
 			default:
 				if separated {
 					write(comma)
@@ -95,7 +102,9 @@ func format(pieces [][]byte, write func([]byte)) {
 					write(line)
 				}
 				write(token)
-				if opened, separated = token[0] == '{' || token[0] == '[', false; opened {
+				opened = token[0] == '{' || token[0] == '['
+				separated = false
+				if opened {
 					line = append(line, "  "...)
 				}
 			}

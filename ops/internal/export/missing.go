@@ -34,7 +34,13 @@ func (f *File) Missing() (internal []Exchange, others []Reference) {
 		} else if arguments, ours := argumentsOfInternalExchange(r.Name); ours && r.kind == ladder.ToExchange {
 			// The exchange that marks a queue as paused is auto-delete if a timer ends the pause.
 			timer, isMark := entry.TimerOfMark(r.Name)
-			internal = append(internal, Exchange{r, "fanout", arguments, isMark && f.defined[Reference{ladder.ToQueue, r.VHost, timer}]})
+			hasTimer := isMark && f.defined[Reference{ladder.ToQueue, r.VHost, timer}]
+			internal = append(internal, Exchange{
+				Reference:  r,
+				Kind:       "fanout",
+				Arguments:  arguments,
+				AutoDelete: hasTimer,
+			})
 		} else if i < len(f.missingInBindings) {
 			others = append(others, r)
 		}
@@ -59,11 +65,12 @@ func argumentsOfInternalExchange(name string) (arguments map[string]any, ours bo
 		unroutable := l + ".unroutable"
 		names, ok := entry.Owner(l, name)
 		// With an empty exchange name, these names are prefixes. A fork has "~" before the ladder.
-		ofExchange, fork := entry.OfExchange(l, ""), entry.OfExchange(strings.TrimPrefix(l, "~"), "").Fork()
+		ofExchange := entry.OfExchange(l, "")
+		fork := entry.OfExchange(strings.TrimPrefix(l, "~"), "").Fork()
 		switch {
 		case strings.HasPrefix(name, ofExchange.Queue()) || strings.HasPrefix(name, fork):
 			return nil, true
-		case ok && name == names.Queue() || strings.HasPrefix(name, ofExchange.Link()):
+		case ok && name == names.Queue(), strings.HasPrefix(name, ofExchange.Link()):
 			return map[string]any{topic.AlternateExchange: unroutable}, true
 		case ok && name == names.Bypass():
 			return map[string]any{topic.AlternateExchange: string(names.Switching())}, true
@@ -137,6 +144,11 @@ func isTransient(end Reference, b binding) bool {
 	if end.kind == ladder.ToExchange {
 		return transientExchange.MatchString(end.Name)
 	}
-	return transientQueue.MatchString(end.Name) || entry.IsServerNamed(end.Name) && anyDelivery.MatchString(b.Source) ||
-		sharedEntryPattern.MatchString(b.Source)
+	if transientQueue.MatchString(end.Name) {
+		return true
+	}
+	if entry.IsServerNamed(end.Name) && anyDelivery.MatchString(b.Source) {
+		return true
+	}
+	return sharedEntryPattern.MatchString(b.Source)
 }
