@@ -43,7 +43,10 @@ type Event struct {
 }
 
 // These constants limit the memory that forged notes and the holds of killed consumers can take.
-const maxActions, maxHolds = 100_000, 50_000
+const (
+	maxActions = 100_000
+	maxHolds   = 50_000
+)
 
 // A Gap counts the notes that a writer has dropped, or that were skipped when a batch was read.
 type Gap struct {
@@ -54,7 +57,9 @@ type Gap struct {
 // Add adds a batch, unless it is a duplicate.
 func (x *Index) Add(batch *journal.Batch) {
 	if x.writers == nil {
-		x.writers, x.view.Actions, x.view.Holds = map[string]lastBatch{}, map[string]Event{}, map[string]Event{}
+		x.writers = map[string]lastBatch{}
+		x.view.Actions = map[string]Event{}
+		x.view.Holds = map[string]Event{}
 	}
 	if h := batch.Header; h.Writer != "" {
 		if h.Number <= x.writers[h.Writer].number {
@@ -133,7 +138,9 @@ func without[T any](list []T, old func(T) bool) []T {
 // View returns a snapshot of the index.
 func (x *Index) View() *View {
 	v := x.view
-	v.pages, v.Actions, v.Holds = slices.Clone(v.pages), maps.Clone(v.Actions), maps.Clone(v.Holds)
+	v.pages = slices.Clone(v.pages)
+	v.Actions = maps.Clone(v.Actions)
+	v.Holds = maps.Clone(v.Holds)
 	return &v
 }
 

@@ -36,7 +36,12 @@ func (v *View) Waiting(now int64) iter.Seq[*Entry] {
 		}
 		unpairedEnd := v.latestEndByMessage(ends, h)
 		for e := range v.All() {
-			if waits := open[e.index] && (e.Next >= now || unpairedEnd[h.messageKey(e)] <= e.Time); waits && !yield(e) {
+			if !open[e.index] {
+				continue
+			}
+			overdue := e.Next < now
+			ended := overdue && unpairedEnd[h.messageKey(e)] > e.Time
+			if !ended && !yield(e) {
 				return
 			}
 		}
@@ -81,7 +86,9 @@ func (v *View) latestEndByMessage(ends map[uint64]int32, h hasher) map[uint64]in
 type hasher struct{ seed maphash.Seed }
 
 func (h hasher) messageKey(e *Entry) uint64 {
-	return maphash.Comparable(h.seed, [2]uint64{maphash.Bytes(h.seed, e.ID), maphash.String(h.seed, e.Queue)})
+	id := maphash.Bytes(h.seed, e.ID)
+	queue := maphash.String(h.seed, e.Queue)
+	return maphash.Comparable(h.seed, [2]uint64{id, queue})
 }
 
 func (h hasher) waitKey(e *Entry, due int64) uint64 {
