@@ -76,10 +76,15 @@ func (l *List) choose(target Target) (chosen *Policy) {
 	for _, i := range l.index.candidates(target.Name) {
 		p := l.All[i]
 		named := p.Name == target.ReportedPolicy
-		if chosen != nil && (!named || p.Priority < chosen.Priority) || !slices.Contains(p.kinds, target.Kind) {
+		keepChosen := chosen != nil && (!named || p.Priority < chosen.Priority)
+		if keepChosen || !slices.Contains(p.kinds, target.Kind) {
 			continue
 		}
-		if p.Matches == nil && named || p.Matches != nil && p.Matches(target.Name) {
+		matches := named
+		if p.Matches != nil {
+			matches = p.Matches(target.Name)
+		}
+		if matches {
 			chosen = p
 		}
 	}
@@ -132,6 +137,7 @@ func Command(vhost string, p management.Policy) string {
 	if err != nil {
 		panic(err) // impossible: its values are strings, or came from JSON
 	}
+	arguments := suggest.Arguments(suggest.Quote, p.Name, p.Pattern, string(definition))
 	return fmt.Sprintf("rabbitmqctl set_policy %s --priority %d --apply-to %s%s",
-		suggest.VHost("-p", vhost), p.Priority, suggest.Word(p.ApplyTo), suggest.Arguments(suggest.Quote, p.Name, p.Pattern, string(definition)))
+		suggest.VHost("-p", vhost), p.Priority, suggest.Word(p.ApplyTo), arguments)
 }
