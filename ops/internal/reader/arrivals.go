@@ -73,7 +73,11 @@ func (r *Reader) admit(raw amqp.Delivery) bool {
 	// A message that looks like a republished one has either come back or is an old duplicate.
 	// Before RabbitMQ 4.3, a message without a priority comes back behind all old messages. So if
 	// the reader is sure that it is still among the old messages, such a message is a duplicate.
-	back := r.republished[s.fingerprint] && (raw.Priority > 0 || r.countInDoubt() || !version.Before(r.Session.Version(), 4, 3, 0))
+	back := r.republished[s.fingerprint]
+	mayBeDuplicate := back && raw.Priority == 0 && !r.countInDoubt()
+	if mayBeDuplicate && version.Before(r.Session.Version(), 4, 3, 0) {
+		back = false
+	}
 	switch {
 	case r.requeued[s.fingerprint] > 0 && raw.Redelivered:
 		r.requeued[s.fingerprint]--
@@ -85,7 +89,8 @@ func (r *Reader) admit(raw amqp.Delivery) bool {
 		return false
 	}
 	if r.remaining > 0 {
-		r.sawPriority, r.maxPriority = r.sawPriority || raw.Priority > 0, max(r.maxPriority, raw.Priority, defaultPriority)
+		r.sawPriority = r.sawPriority || raw.Priority > 0
+		r.maxPriority = max(r.maxPriority, raw.Priority, defaultPriority)
 	}
 	r.remaining--
 	return true
@@ -139,7 +144,8 @@ func (r *Reader) requeueSkipped() error {
 			return err
 		}
 		r.requeued[s.fingerprint]++
-		tags[s.tag], r.lastRequeueAt = true, time.Now()
+		tags[s.tag] = true
+		r.lastRequeueAt = time.Now()
 	}
 	r.unacked = slices.DeleteFunc(r.unacked, func(m unackedMessage) bool { return tags[m.tag] })
 	return nil

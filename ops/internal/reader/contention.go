@@ -33,7 +33,8 @@ func (r *Reader) AwaitOthers(ctx context.Context) error {
 		if _, refused := broker.AsRefusal(err); err != nil && !refused && !errors.Is(err, broker.ErrUncounted) {
 			return err // a refusal is ignored here, because the first read reports it
 		}
-		r.expectedLength, r.Contended = state.Messages, state.Consumers > 0 || errors.Is(err, broker.ErrUncounted)
+		r.expectedLength = state.Messages
+		r.Contended = state.Consumers > 0 || errors.Is(err, broker.ErrUncounted)
 		if !r.Contended || !time.Now().Before(end) {
 			return nil
 		}
@@ -51,7 +52,7 @@ func (r *Reader) get(ctx context.Context) (raw amqp.Delivery, found bool, err er
 			raw, found, err = r.Session.Channel.Get(r.Queue, false)
 			return err
 		})
-		if err != nil || found || r.Length > 0 && r.remaining <= 0 {
+		if err != nil || found || r.reachedCount() {
 			return raw, found, err
 		}
 		if err := r.requeueSkipped(); err != nil {

@@ -37,7 +37,9 @@ func (c *Cursor) Next(ctx context.Context) int {
 	n := max(c.Length, 1) - c.read
 	if c.overtaken {
 		n = maxWindow
-		if state, err := broker.Count(ctx, c.Session, c.Queue); c.read >= 2*c.Length || err == nil && state.Messages <= c.Copies {
+		state, err := broker.Count(ctx, c.Session, c.Queue)
+		onlyCopiesLeft := err == nil && state.Messages <= c.Copies
+		if c.read >= 2*c.Length || onlyCopiesLeft {
 			return 0
 		}
 	}
@@ -56,6 +58,13 @@ func (c *Cursor) Admit(raw *amqp.Delivery) bool {
 		return false
 	}
 	c.read++
-	c.overtaken = c.overtaken || c.CanOvertake && (raw.Priority > 0 || raw.Timestamp.After(c.began) && raw.Timestamp.Before(time.Now()))
+	if c.CanOvertake && !c.overtaken {
+		c.overtaken = raw.Priority > 0 || c.isNew(raw)
+	}
 	return true
+}
+
+// isNew reports whether a message's timestamp is between the start of reading and now.
+func (c *Cursor) isNew(raw *amqp.Delivery) bool {
+	return raw.Timestamp.After(c.began) && raw.Timestamp.Before(time.Now())
 }

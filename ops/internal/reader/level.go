@@ -40,9 +40,11 @@ const maxWindow = 200
 // Read calls f with up to n further messages, in several batches if they are large. A message stays
 // unacknowledged until Requeue, unless f passes it to Remove. found is false if the queue is empty.
 func (l *Level) Read(ctx context.Context, n int, f func([]amqp.Delivery) error) (found bool, err error) {
-	l.window, l.removed = nil, map[uint64]bool{}
+	l.window = nil
+	l.removed = map[uint64]bool{}
 	if n = min(n, l.windowLimit); n > 1 {
-		found, err = true, l.consume(ctx, n, f)
+		found = true
+		err = l.consume(ctx, n, f)
 	} else {
 		found, err = l.get(ctx, f)
 	}
@@ -68,7 +70,8 @@ func (l *Level) get(ctx context.Context, f func([]amqp.Delivery) error) (found b
 	if l.Length == 0 {
 		l.Length = int(raw.MessageCount) + 1
 	}
-	l.window, l.windowLimit = []uint64{raw.DeliveryTag}, min(windowFor(len(raw.Body)), int(raw.MessageCount))
+	l.window = []uint64{raw.DeliveryTag}
+	l.windowLimit = min(windowFor(len(raw.Body)), int(raw.MessageCount))
 	return true, f([]amqp.Delivery{raw})
 }
 
@@ -102,7 +105,9 @@ func (l *Level) consume(ctx context.Context, n int, f func([]amqp.Delivery) erro
 					complete()
 					return <-cancelled
 				}
-				batch, l.window, total = append(batch, raw), append(l.window, raw.DeliveryTag), total+len(raw.Body)
+				batch = append(batch, raw)
+				l.window = append(l.window, raw.DeliveryTag)
+				total += len(raw.Body)
 				l.redelivered = raw.Redelivered
 				return nil
 			}); err != nil {

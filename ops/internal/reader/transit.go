@@ -56,19 +56,26 @@ func (t *Transit) Await(ctx context.Context, k int) error {
 		return nil
 	}
 	for began := time.Now(); time.Since(began) < maxTransitWait; {
-		if err := await.Sleep(ctx, transitInterval); err != nil || t.measureGrowth(ctx, k) < minBurst || t.Unfinished {
+		if err := await.Sleep(ctx, transitInterval); err != nil {
 			return err
+		}
+		if t.measureGrowth(ctx, k) < minBurst || t.Unfinished {
+			return nil
 		}
 	}
 	totals, _ := t.Client.Management.Totals(ctx, t.Client.VHost) // a missing count is handled below
 	for i := range t.watched {
-		level, q := &t.watched[i], totals[t.Levels[i]]
-		mayHaveDeadLetters := q.Messages == nil || q.Ready == nil || q.Unacknowledged == nil || *q.Messages-*q.Ready-*q.Unacknowledged >= minBurst
-		t.Unfinished = t.Unfinished || level.uncounted || (mayHaveDeadLetters && i > 0) // level 0 feeds no level
+		level := &t.watched[i]
+		q := totals[t.Levels[i]]
+		countMissing := q.Messages == nil || q.Ready == nil || q.Unacknowledged == nil
+		mayHaveDeadLetters := countMissing || *q.Messages-*q.Ready-*q.Unacknowledged >= minBurst
+		mayFeedLevels := mayHaveDeadLetters && i > 0 // level 0 feeds no level
+		t.Unfinished = t.Unfinished || level.uncounted || mayFeedLevels
 		// The lower quartile leaves out bursts that have ended.
 		if len(level.rates) > 0 {
 			slices.Sort(level.rates)
-			level.publishRate, level.rates = level.rates[len(level.rates)/4], nil
+			level.publishRate = level.rates[len(level.rates)/4]
+			level.rates = nil
 		}
 	}
 	return nil
@@ -79,8 +86,10 @@ func (t *Transit) measureGrowth(ctx context.Context, highest int) (growth int) {
 	for k := 0; k <= highest && ctx.Err() == nil; k++ {
 		level := &t.watched[k]
 		state, err := broker.Count(ctx, t.Session, t.Levels[k]) // reading reports other errors
-		if level.uncounted = errors.Is(err, broker.ErrUncounted); level.uncounted {
-			growth, level.occupied = growth+minBurst, true
+		level.uncounted = errors.Is(err, broker.ErrUncounted)
+		if level.uncounted {
+			growth += minBurst
+			level.occupied = true
 			continue
 		}
 		growth += level.record(state.Messages)
@@ -90,12 +99,16 @@ func (t *Transit) measureGrowth(ctx context.Context, highest int) (growth int) {
 
 // record stores the level's length, and returns the part of its gain that publishers don't explain.
 func (l *watchedLevel) record(length int) (growth int) {
-	gain, elapsed := max(length-l.length, 0), time.Since(l.countedAt)
+	gain := max(length-l.length, 0)
+	elapsed := time.Since(l.countedAt)
 	rate := float64(gain) / elapsed.Seconds()
 	if elapsed >= transitInterval && length >= l.length {
 		l.publishRate = min(l.publishRate, 2*rate) // a publisher that has ended must not hide a burst
 	}
 	l.rates = append(l.rates, rate)
-	l.length, l.countedAt, l.occupied = length, time.Now(), l.occupied || length > 0
-	return max(gain-int(l.publishRate*elapsed.Seconds()), 0)
+	l.length = length
+	l.countedAt = time.Now()
+	l.occupied = l.occupied || length > 0
+	explained := int(l.publishRate * elapsed.Seconds())
+	return max(gain-explained, 0)
 }
