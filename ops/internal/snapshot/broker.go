@@ -36,7 +36,10 @@ func (b *Broker) Nodes() int { return len(b.NodesUp) + len(b.NodesDown) }
 // ReadOverview reads RabbitMQ's version, the cluster's name, and whether statistics are enabled.
 func ReadOverview(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	overview, err := client.Management.Overview(ctx)
-	s.Broker.VHost, s.Broker.Version, s.Broker.Cluster, s.Broker.statisticsOff = client.VHost, overview.Version, overview.ClusterName, overview.StatisticsOff
+	s.Broker.VHost = client.VHost
+	s.Broker.Version = overview.Version
+	s.Broker.Cluster = overview.ClusterName
+	s.Broker.statisticsOff = overview.StatisticsOff
 	if s.Broker.statisticsOff {
 		readTotals(ctx, client, s)
 	}
@@ -67,12 +70,14 @@ func ReadNodes(ctx context.Context, client *broker.Client, s *Snapshot) error {
 		return err
 	}
 	for _, n := range nodes {
-		started := s.At.Add(-time.Duration(n.Uptime) * time.Millisecond)
-		if n.Uptime > 0 && (s.Broker.Started.IsZero() || started.Before(s.Broker.Started)) {
-			s.Broker.Started = started
-		}
-		if n.Uptime > 0 && started.After(s.Broker.LastStarted) {
-			s.Broker.LastStarted = started
+		if n.Uptime > 0 {
+			started := s.At.Add(-time.Duration(n.Uptime) * time.Millisecond)
+			if s.Broker.Started.IsZero() || started.Before(s.Broker.Started) {
+				s.Broker.Started = started
+			}
+			if started.After(s.Broker.LastStarted) {
+				s.Broker.LastStarted = started
+			}
 		}
 		if n.Running {
 			s.Broker.NodesUp = append(s.Broker.NodesUp, n.Name)

@@ -33,7 +33,9 @@ func readConsumerQueues(ctx context.Context, client *broker.Client, s *Snapshot)
 	}
 	bound := boundQueueNames(client, s)
 	wanted := maps.Clone(bound)
-	for _, names := range slices.AppendSeq(slices.Collect(maps.Keys(paused)), maps.Keys(s.Entries.Queues)) {
+	candidates := slices.Collect(maps.Keys(paused))
+	candidates = slices.AppendSeq(candidates, maps.Keys(s.Entries.Queues))
+	for _, names := range candidates {
 		if wanted[names] == "" && names.Exchange() == "" {
 			wanted[names] = names.Target()
 		}
@@ -42,7 +44,9 @@ func readConsumerQueues(ctx context.Context, client *broker.Client, s *Snapshot)
 	if err != nil {
 		return err
 	}
-	s.Consumers.Queues, s.Consumers.Unbound, s.Consumers.Paused = []management.Queue{}, map[string]management.Queue{}, paused
+	s.Consumers.Queues = []management.Queue{}
+	s.Consumers.Unbound = map[string]management.Queue{}
+	s.Consumers.Paused = paused
 	for names, name := range wanted {
 		q, exists := found[names]
 		pause, isPaused := paused[names]

@@ -38,7 +38,11 @@ func readDeadLetterRoutes(ctx context.Context, client *broker.Client, s *Snapsho
 		q, exists := s.Queue[w.Destination]
 		name, deadLetters := s.Setting(q, "dead-letter-exchange").(string)
 		_, seen := routes.Queues[q.Name]
-		if !exists || w.DestinationType != "queue" || seen || !deadLetters || s.Setting(q, "dead-letter-routing-key") != nil || !IsRetryKey(client.Ladder, w.Key) {
+		if !exists || w.DestinationType != "queue" || seen {
+			continue
+		}
+		deadLettersWithSameKey := deadLetters && s.Setting(q, "dead-letter-routing-key") == nil
+		if !deadLettersWithSameKey || !IsRetryKey(client.Ladder, w.Key) {
 			continue
 		}
 		routes.Queues[q.Name] = DeadLetteringQueue{Exchange: name}
@@ -84,7 +88,10 @@ func readDeadLetterTargets(ctx context.Context, client *broker.Client, s *Snapsh
 	for _, listed := range s.Consumers.Queues {
 		q := s.Queue[listed.Name]
 		target, named := s.Setting(q, "dead-letter-routing-key").(string)
-		if _, exists := s.Queue[target]; named && target != "" && !exists && s.Setting(q, "dead-letter-exchange") == "" {
+		if !named || target == "" {
+			continue
+		}
+		if _, exists := s.Queue[target]; !exists && s.Setting(q, "dead-letter-exchange") == "" {
 			sources[target] = append(sources[target], q.Name)
 		}
 	}

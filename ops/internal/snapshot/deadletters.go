@@ -47,6 +47,7 @@ func (s *Snapshot) queuesWithDeadLetters(l *ladder.Ladder) []string {
 }
 
 func readLevelHistories(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	needsMore := func(past []management.Sample) bool { return newHistory(past).needsOlderSamples() }
 	var mu sync.Mutex
 	var calls []func() error
 	for _, name := range broker.LevelsOf(client.Ladder) {
@@ -54,14 +55,15 @@ func readLevelHistories(ctx context.Context, client *broker.Client, s *Snapshot)
 			continue
 		}
 		calls = append(calls, func() error {
-			q, past, err := fetchHistory(ctx, client, name, func(past []management.Sample) bool { return newHistory(past).needsOlderSamples() })
+			q, past, err := fetchHistory(ctx, client, name, needsMore)
 			if errors.Is(err, management.ErrNotFound) {
 				return nil
 			}
 			mu.Lock()
 			defer mu.Unlock()
 			if err == nil {
-				s.Queue[name], s.DeadLetters.History[name] = q, newHistory(past)
+				s.Queue[name] = q
+				s.DeadLetters.History[name] = newHistory(past)
 			}
 			return err
 		})
@@ -75,8 +77,12 @@ func findCrashedWorkers(ctx context.Context, client *broker.Client, s *Snapshot)
 	s.applyLeaders()
 	nodes := map[string]bool{}
 	for _, name := range s.queuesWithDeadLetters(client.Ladder) {
+		node := s.Queue[name].Leader
+		if node == "" || slices.Contains(s.Broker.NodesDown, node) {
+			continue
+		}
 		// Asking a node for its workers is expensive, so skip levels whose dead letters drain.
-		if node := s.Queue[name].Leader; node != "" && !slices.Contains(s.Broker.NodesDown, node) && s.DeadLetters.History[name].Last(2*HistoryInterval).peaks == 0 {
+		if s.DeadLetters.History[name].Last(2*HistoryInterval).peaks == 0 {
 			nodes[node] = true
 		}
 	}
@@ -107,8 +113,10 @@ func (s *Snapshot) needsSamples(q management.Queue, targetRefuses bool) bool {
 	default:
 		// In a holding queue, messages wait for their whole delay. Its past lengths count those
 		// messages together with dead letters, so only a new measurement shows what is stuck.
-		busy := optional.OrZero(q.Ready) > 0 || q.NextDelayed != nil && *q.NextDelayed <= s.At.UnixMilli()
-		return slices.Contains(s.Holding.Queues, q.Name) && (many || targetRefuses || !busy)
+		hasDue := q.NextDelayed != nil && *q.NextDelayed <= s.At.UnixMilli()
+		busy := optional.OrZero(q.Ready) > 0 || hasDue
+		suspicious := many || targetRefuses || !busy
+		return slices.Contains(s.Holding.Queues, q.Name) && suspicious
 	}
 }
 
@@ -122,13 +130,18 @@ const (
 // The snapshot keeps the last sample.
 func sampleDeadLetters(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	refusing, _ := s.RefusingQueues(client.Ladder)
-	seen, before := map[string][]deadLetterSample{}, maps.Clone(s.Queue)
+	seen := map[string][]deadLetterSample{}
+	before := maps.Clone(s.Queue)
 	for _, name := range s.queuesWithDeadLetters(client.Ladder) {
 		if q := s.Queue[name]; s.needsSamples(q, len(refusing) > 0) {
 			seen[name] = []deadLetterSample{sampleOf(q)}
 		}
 	}
-	if len(seen) > 0 && deadline.Remaining(ctx) < (sampleCount-1)*sampleInterval+time.Second/4 {
+	const (
+		samplingTime = (sampleCount - 1) * sampleInterval
+		margin       = time.Second / 4
+	)
+	if len(seen) > 0 && deadline.Remaining(ctx) < samplingTime+margin {
 		s.Unchecked = append(s.Unchecked, "whether due messages are stuck: there was no time left to watch them, but `ladder inspect` waits longer")
 		return nil
 	}
@@ -139,7 +152,9 @@ func sampleDeadLetters(ctx context.Context, client *broker.Client, s *Snapshot) 
 		if s.Broker.statisticsOff {
 			readTotals(ctx, client, s)
 		}
-		if err := broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), slices.Collect(maps.Keys(seen)))); err != nil {
+		queues := slices.Collect(maps.Keys(seen))
+		calls := ReadQueueFuncs(ctx, client, s, new(sync.Mutex), queues)
+		if err := broker.Concurrently(calls); err != nil {
 			return err
 		}
 		for name, earlier := range seen {
@@ -165,20 +180,29 @@ func sampleDeadLetters(ctx context.Context, client *broker.Client, s *Snapshot) 
 type deadLetterSample struct{ count, bytes, queueLength, nextDue int64 }
 
 func sampleOf(q management.Queue) deadLetterSample {
-	return deadLetterSample{optional.OrZero(q.DeadLettering), optional.OrZero(q.DeadLetteringBytes), optional.OrZero(q.Messages), optional.OrZero(q.NextDelayed)}
+	return deadLetterSample{
+		count:       optional.OrZero(q.DeadLettering),
+		bytes:       optional.OrZero(q.DeadLetteringBytes),
+		queueLength: optional.OrZero(q.Messages),
+		nextDue:     optional.OrZero(q.NextDelayed),
+	}
 }
 
 // classifySamples records a queue as Stuck or MaybeStuck if its dead letters did not drain. A queue
 // whose next due time advances is at most MaybeStuck, because it may be working: its count of dead
 // letters can repeat by chance, and messages with long delays keep the queue long.
 func (s *Snapshot) classifySamples(queue string, counts []deadLetterSample) {
-	first, last, busy := counts[0], counts[len(counts)-1], true
+	first, last := counts[0], counts[len(counts)-1]
 	s.DeadLetters.workerStayedFull[queue] = WorkerPrefetch <= first.count && first.count <= last.count
-	stuck, growing := true, first.count >= WorkerPrefetch
+	stuck := true
+	busy := true
+	growing := first.count >= WorkerPrefetch
 	for i, c := range counts[1:] {
-		stuck = stuck && c.count == first.count && c.bytes == first.bytes && c.queueLength >= first.queueLength
-		busy = busy && c.nextDue > counts[i].nextDue
-		growing = growing && c.count >= counts[i].count && c.queueLength >= counts[i].queueLength
+		previous := counts[i]
+		unchanged := c.count == first.count && c.bytes == first.bytes
+		stuck = stuck && unchanged && c.queueLength >= first.queueLength
+		busy = busy && c.nextDue > previous.nextDue
+		growing = growing && c.count >= previous.count && c.queueLength >= previous.queueLength
 	}
 	if stuck && !busy {
 		s.DeadLetters.Stuck[queue] = first.count
@@ -204,15 +228,21 @@ func (s *Snapshot) StuckDeadLetters(l *ladder.Ladder, c Cause) (stuck map[string
 	stuck = map[string]int64{}
 	maps.Copy(stuck, s.DeadLetters.Stuck)
 	for _, name := range slices.Concat(broker.LevelsOf(l), s.Holding.Queues) {
-		q, h := s.Queue[name], s.DeadLetters.History[name]
+		q := s.Queue[name]
+		h := s.DeadLetters.History[name]
 		switch n := optional.OrZero(q.DeadLettering); {
 		case n == 0 || s.IsUnavailable(name): // the statistics of an unavailable queue are stale
 		case slices.Contains(s.DeadLetters.NodesWithoutWorkers, q.Leader):
 			stuck[name] = n
 		case len(h) == 0:
-			if c == CertainCause && n >= WorkerPrefetch || c != NoCause && (s.DeadLetters.MaybeStuck[name] > 0 || s.DeadLetters.workerStayedFull[name]) {
+			workerFull := n >= WorkerPrefetch
+			suspicious := s.DeadLetters.MaybeStuck[name] > 0 || s.DeadLetters.workerStayedFull[name]
+			switch {
+			case c == CertainCause && workerFull:
 				stuck[name] = n
-			} else if n >= WorkerPrefetch && stuck[name]+s.DeadLetters.MaybeStuck[name] == 0 {
+			case c != NoCause && suspicious:
+				stuck[name] = n
+			case workerFull && stuck[name]+s.DeadLetters.MaybeStuck[name] == 0:
 				unchecked = append(unchecked, DescribeUndecided(name, n))
 			}
 		case h.isStuck(c):
@@ -242,7 +272,10 @@ func (s *Snapshot) RefusalReason(q management.Queue) string {
 		limit, ok := Integer(s.Setting(q, key))
 		return ok && *n >= limit
 	}
-	if s.RejectsOnOverflow(q) && (reached("max-length", q.Ready) || reached("max-length-bytes", q.ReadyBytes)) {
+	if !s.RejectsOnOverflow(q) {
+		return ""
+	}
+	if reached("max-length", q.Ready) || reached("max-length-bytes", q.ReadyBytes) {
 		return QueueFull
 	}
 	return ""

@@ -106,7 +106,9 @@ func countQueue(ctx context.Context, client *broker.Client, sess *session.Sessio
 // countWithTimeout declares a queue passively. It returns ErrUncounted if the queue has no leader
 // or does not answer in time.
 func countWithTimeout(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
-	if q := s.Quorum[queue]; s.Depths.Aborted || s.Depths.OutOfTime || (len(q.Members) > 0 && q.Leader == "") {
+	quorum := s.Quorum[queue]
+	lacksLeader := len(quorum.Members) > 0 && quorum.Leader == ""
+	if s.Depths.Aborted || s.Depths.OutOfTime || lacksLeader {
 		return amqp.Queue{}, broker.ErrUncounted
 	}
 	// A call to a classic queue on a frozen node blocks until the cluster drops that node. Wait
@@ -134,9 +136,14 @@ func countWithTimeout(ctx context.Context, client *broker.Client, sess *session.
 // of a quorum queue is offline, our node may be cut off from the leader. We then distrust a count
 // of 0 if the statistics show ready messages.
 func (s *Snapshot) mayHideMessages(queue string) bool {
+	if s.IsUnavailable(queue) {
+		return true
+	}
+	if q := s.Quorum[queue]; len(q.Online) >= len(q.Members) {
+		return false
+	}
 	hasMessages := func(q management.Queue) bool { return q.Name == queue && q.Ready != nil && *q.Ready > 0 }
-	q := s.Quorum[queue]
-	return s.IsUnavailable(queue) || len(q.Online) < len(q.Members) && (hasMessages(s.Queue[queue]) || slices.ContainsFunc(s.Ladders.listed, hasMessages))
+	return hasMessages(s.Queue[queue]) || slices.ContainsFunc(s.Ladders.listed, hasMessages)
 }
 
 // Depth returns a queue's number of ready messages (nil if unknown), and whether the queue exists.

@@ -32,7 +32,8 @@ func readDestinations(ctx context.Context, client *broker.Client, s *Snapshot) e
 			if err != nil {
 				return err
 			}
-			s.Exchange[b.Destination], s.Bindings[b.Destination] = found, onward
+			s.Exchange[b.Destination] = found
+			s.Bindings[b.Destination] = onward
 			bindings = append(bindings, onward...)
 		}
 	}
@@ -42,7 +43,8 @@ func readDestinations(ctx context.Context, client *broker.Client, s *Snapshot) e
 			names[b.Destination] = true
 		}
 	}
-	return broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), slices.Collect(maps.Keys(names))))
+	queues := slices.Collect(maps.Keys(names))
+	return broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), queues))
 }
 
 // fetchExchange returns an exchange and its outgoing bindings. A missing exchange is not an error.
@@ -83,7 +85,8 @@ func (s *Snapshot) DeliveryBindings(l *ladder.Ladder) (all []DeliveryBinding) {
 			continue
 		}
 		isolated := b.DestinationType == "queue" || len(s.Bindings[names.Bypass()]) == 0
-		b.Destination, b.DestinationType = s.BoundTarget(names), "queue"
+		b.Destination = s.BoundTarget(names)
+		b.DestinationType = "queue"
 		if b.Destination != "" && !slices.Equal(topic.WordsOf(b.Key), topic.KeyWords(l, names.Address())) {
 			all = append(all, DeliveryBinding{b, isolated})
 		}
@@ -96,13 +99,18 @@ func (s *Snapshot) DeliveryBindings(l *ladder.Ladder) (all []DeliveryBinding) {
 // that binding only serves earlier versions of this library. A queue behind the shared entry queue
 // gets its own entry queue at its first retry.
 func UnisolatedQueues(l *ladder.Ladder, s *Snapshot) (queues []string) {
-	exchanges, shared := map[string]bool{}, s.BehindSharedEntry(l)
+	exchanges := map[string]bool{}
+	shared := s.BehindSharedEntry(l)
+	hasEntry := func(queue string) bool { return s.BoundTarget(entry.Of(l.String(), queue)) != "" }
 	for _, w := range s.DeliveryBindings(l) {
 		switch {
 		case w.DestinationType != "queue":
 			exchanges[w.Destination] = true
-		case IsShared(l.String(), w.Binding) || shared[w.Destination] && IsRetryKey(l, w.Key):
-		case !w.Isolated && (!IsRetryKey(l, w.Key) || s.BoundTarget(entry.Of(l.String(), w.Destination)) == ""):
+		case IsShared(l.String(), w.Binding):
+		case shared[w.Destination] && IsRetryKey(l, w.Key):
+		case w.Isolated:
+		case IsRetryKey(l, w.Key) && hasEntry(w.Destination):
+		default:
 			queues = append(queues, w.Destination)
 		}
 	}

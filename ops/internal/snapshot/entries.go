@@ -56,7 +56,8 @@ func (s *Snapshot) extractEntries(l *ladder.Ladder) {
 			s.Ladders.EntryMessages[names.Ladder] += q.Held()
 		}
 		if ok && names.Ladder == l.String() {
-			s.Entries.Queues[names], s.Queue[q.Name] = q, q
+			s.Entries.Queues[names] = q
+			s.Queue[q.Name] = q
 			s.Entries.addExchange(names.Exchange())
 		}
 		return ok
@@ -162,9 +163,13 @@ func findTarget(bindings []management.Binding, names entry.Names) string {
 // NonEmptyEntries returns the entry queues that have messages, the fullest first.
 func (s *Snapshot) NonEmptyEntries() []entry.Names {
 	held := func(names entry.Names) int64 { return s.Entries.Queues[names].Held() }
-	all := slices.DeleteFunc(slices.Collect(maps.Keys(s.Entries.Queues)), func(names entry.Names) bool { return held(names) == 0 })
+	all := slices.Collect(maps.Keys(s.Entries.Queues))
+	all = slices.DeleteFunc(all, func(names entry.Names) bool { return held(names) == 0 })
 	slices.SortFunc(all, func(a, b entry.Names) int {
-		return cmp.Or(cmp.Compare(held(b), held(a)), cmp.Compare(a.Queue(), b.Queue()))
+		return cmp.Or(
+			cmp.Compare(held(b), held(a)),
+			cmp.Compare(a.Queue(), b.Queue()),
+		)
 	})
 	return all
 }
@@ -205,7 +210,8 @@ func stallDuration(lengths []management.Sample) (age time.Duration) {
 	for i, l := range lengths {
 		ago := time.Duration(lengths[0].At-l.At) * time.Millisecond
 		fell := i > 0 && l.Messages > lengths[i-1].Messages
-		if l.Messages == 0 || fell && (l.Messages < WorkerPrefetch || ago < nextFall) {
+		progressed := fell && (l.Messages < WorkerPrefetch || ago < nextFall)
+		if l.Messages == 0 || progressed {
 			break
 		}
 		if fell {
@@ -223,11 +229,24 @@ const workerRetryInterval = 3 * time.Minute
 // few, so they count as stuck only if the backlog is old or has a visible cause, such as a full
 // target.
 func (s *Snapshot) IsEntryStuck(names entry.Names) bool {
-	age, q := s.Entries.BacklogAge[names], s.Entries.Queues[names]
+	q := s.Entries.Queues[names]
+	age := s.Entries.BacklogAge[names]
+	many := q.Held() >= WorkerPrefetch
 	// An exchange may route no delayed message to its full subscriber, so it needs more evidence.
-	refused := len(s.RefusingTargets(names)) > 0 && (names.Exchange() == "" || age > 0 || q.Held() >= WorkerPrefetch || s.Broker.statisticsOff)
-	return refused || slices.Contains(s.DeadLetters.NodesWithoutWorkers, q.Leader) || s.DeadLetters.Stuck[q.Name] > 0 ||
-		age > workerRetryInterval || age >= time.Minute && q.Held() >= WorkerPrefetch || age >= MediumWindow && slices.ContainsFunc(s.targetsOf(names), s.CanBeFull)
+	enoughEvidence := names.Exchange() == "" || age > 0 || many || s.Broker.statisticsOff
+	switch {
+	case len(s.RefusingTargets(names)) > 0 && enoughEvidence:
+		return true
+	case slices.Contains(s.DeadLetters.NodesWithoutWorkers, q.Leader):
+		return true
+	case s.DeadLetters.Stuck[q.Name] > 0:
+		return true
+	case age > workerRetryInterval:
+		return true
+	case age >= time.Minute && many:
+		return true
+	}
+	return age >= MediumWindow && slices.ContainsFunc(s.targetsOf(names), s.CanBeFull)
 }
 
 // EntryMayBeStuck reports whether an entry queue's messages are too old or too many to be just in

@@ -77,7 +77,8 @@ func readExchanges(ctx context.Context, client *broker.Client, s *Snapshot, name
 			mu.Lock()
 			defer mu.Unlock()
 			if err == nil && found.Name != "" {
-				s.Exchange[name], s.Bindings[name] = found, onward
+				s.Exchange[name] = found
+				s.Bindings[name] = onward
 			}
 			return err
 		})

@@ -116,7 +116,8 @@ func listFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) (
 	}
 	bound := isBoundFunc(client.Ladder.String(), bindings)
 	s.Failed.listed = slices.Clone(queues)
-	return slices.DeleteFunc(queues, func(q management.Queue) bool { return !bound(sourceOf(q.Name)) && !s.Failed.Abandoned[q.Name] }), nil
+	isUnrelated := func(q management.Queue) bool { return !bound(sourceOf(q.Name)) && !s.Failed.Abandoned[q.Name] }
+	return slices.DeleteFunc(queues, isUnrelated), nil
 }
 
 // SourceQueueFunc returns a function that maps a failed queue to its source queue. A long name of a
@@ -140,13 +141,16 @@ func (s *Snapshot) SourceQueueFunc(l *ladder.Ladder) func(failed string) string 
 func findAbandoned(
 	ctx context.Context, client *broker.Client, queues []management.Queue, bindings []management.Binding, sourceOf func(string) string,
 ) (map[string]bool, error) {
-	abandoned, bound := map[string]bool{}, isBoundFunc(client.Ladder.String(), bindings)
+	abandoned := map[string]bool{}
+	bound := isBoundFunc(client.Ladder.String(), bindings)
 	for _, q := range queues {
 		if bound(q.Name) || optional.OrZero(q.Consumers) > 0 {
 			continue // the queue is in use
 		}
 		// Other software also names queues "*.failed". We recognize our queues by x-delivery-limit.
-		if limit, _ := Integer(q.Arguments["x-delivery-limit"]); limit == declare.NoDeliveryLimit && (q.Messages == nil || *q.Messages > 0) {
+		limit, _ := Integer(q.Arguments["x-delivery-limit"])
+		mayHaveMessages := q.Messages == nil || *q.Messages > 0
+		if limit == declare.NoDeliveryLimit && mayHaveMessages {
 			abandoned[q.Name] = true
 		}
 	}
@@ -193,6 +197,7 @@ func (s *Snapshot) selectFailedQueuesToCount() (unknown, fullest []string) {
 func (s *Snapshot) updateFailedCounts() {
 	for i, q := range s.Failed.Queues {
 		ready, _ := s.Depth(q.Queue)
-		s.Failed.Queues[i].Ready, s.Failed.Queues[i].Unacknowledged = optional.OrZero(ready), s.BeingRead(q.Queue)
+		s.Failed.Queues[i].Ready = optional.OrZero(ready)
+		s.Failed.Queues[i].Unacknowledged = s.BeingRead(q.Queue)
 	}
 }

@@ -32,14 +32,19 @@ const (
 
 func newHistory(past []management.Sample) (h history) {
 	for _, s := range slices.CompactFunc(slices.Clone(past), management.Sample.Repeats) {
-		h = append(h, measurement{s.Messages, s.Messages - s.Ready - s.Unacknowledged, s.Unacknowledged})
+		h = append(h, measurement{
+			total:          s.Messages,
+			deadLetters:    s.Messages - s.Ready - s.Unacknowledged,
+			Unacknowledged: s.Unacknowledged,
+		})
 	}
 	return h
 }
 
 // needsOlderSamples reports whether older measurements could change the result of isStuck.
 func (h history) needsOlderSamples() bool {
-	return len(h) <= int(longWindow/HistoryInterval) && !slices.ContainsFunc(h, func(m measurement) bool { return m.deadLetters+m.Unacknowledged == 0 })
+	drained := func(m measurement) bool { return m.deadLetters+m.Unacknowledged == 0 }
+	return len(h) <= int(longWindow/HistoryInterval) && !slices.ContainsFunc(h, drained)
 }
 
 // windowStats summarizes the most recent measurements of a history.
@@ -61,7 +66,11 @@ func (h history) Last(d time.Duration) windowStats {
 		if m.deadLetters > s.Min.deadLetters {
 			s.peaks++
 		}
-		s.Min = measurement{min(s.Min.total, m.total), min(s.Min.deadLetters, m.deadLetters), min(s.Min.Unacknowledged, m.Unacknowledged)}
+		s.Min = measurement{
+			total:          min(s.Min.total, m.total),
+			deadLetters:    min(s.Min.deadLetters, m.deadLetters),
+			Unacknowledged: min(s.Min.Unacknowledged, m.Unacknowledged),
+		}
 		s.changed = s.changed || m != h[0]
 	}
 	return s
@@ -78,13 +87,19 @@ func (h history) isStuck(c Cause) bool {
 	short, long := h.Last(ShortWindow), h.Last(longWindow)
 	// Certain and possible causes use the same window on purpose. When a consumer makes room in a
 	// full queue, a certain cause becomes a possible one, and that should not change the result.
-	blocked := short.Min.deadLetters >= WorkerPrefetch || short.neverDrained() && (!short.changed || h[0].deadLetters >= WorkerPrefetch)
-	if c == CertainCause && short.Min.deadLetters > 0 || c == PossibleCause && blocked {
+	if c == CertainCause && short.Min.deadLetters > 0 {
+		return true
+	}
+	stalled := short.neverDrained() && (!short.changed || h[0].deadLetters >= WorkerPrefetch)
+	blocked := short.Min.deadLetters >= WorkerPrefetch || stalled
+	if c == PossibleCause && blocked {
 		return true
 	}
 	// Dead letters that were stuck in an earlier window count as stuck until their number falls.
 	for i := 0; h[i:].Last(MediumWindow).neverDrained(); i++ {
-		if then := h[i:].Last(MediumWindow); !then.changed || h[i].deadLetters >= WorkerPrefetch && then.growth < maxStuckGrowth {
+		then := h[i:].Last(MediumWindow)
+		fullWithoutOverload := h[i].deadLetters >= WorkerPrefetch && then.growth < maxStuckGrowth
+		if !then.changed || fullWithoutOverload {
 			return true
 		}
 	}
@@ -94,12 +109,19 @@ func (h history) isStuck(c Cause) bool {
 
 // mayBeStuck reports whether the dead letters have stopped draining, but too recently to be sure.
 func (h history) mayBeStuck() bool {
-	return h[0].deadLetters >= WorkerPrefetch && h.Last(ShortWindow).peaks == 0 || h.Last(MediumWindow).neverDrained()
+	if h[0].deadLetters >= WorkerPrefetch && h.Last(ShortWindow).peaks == 0 {
+		return true
+	}
+	return h.Last(MediumWindow).neverDrained()
 }
 
 // historyRanges are the time ranges that fetchHistory requests, in order. RabbitMQ keeps detailed
 // samples for ten minutes by default, but for less than a minute with its example configuration.
-var historyRanges = []struct{ age, step time.Duration }{{50 * time.Second, HistoryInterval}, {9 * time.Minute, HistoryInterval}, {time.Hour, time.Minute}}
+var historyRanges = []struct{ age, step time.Duration }{
+	{age: 50 * time.Second, step: HistoryInterval},
+	{age: 9 * time.Minute, step: HistoryInterval},
+	{age: time.Hour, step: time.Minute},
+}
 
 // fetchHistory returns a queue and its samples, newest first. It reads further back while needsMore
 // returns true, up to an hour.
@@ -112,7 +134,8 @@ func fetchHistory(ctx context.Context, client *broker.Client, queue string, need
 		var earlier []management.Sample
 		_, earlier, err = client.Management.History(ctx, client.VHost, queue, period.age, period.step)
 		oldest := past[len(past)-1].At
-		past = append(past, slices.DeleteFunc(earlier, func(s management.Sample) bool { return s.At >= oldest })...)
+		earlier = slices.DeleteFunc(earlier, func(s management.Sample) bool { return s.At >= oldest })
+		past = append(past, earlier...)
 	}
 	return q, past, err
 }

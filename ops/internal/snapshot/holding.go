@@ -31,7 +31,8 @@ type Holding struct {
 // objects that publishers use to test for native delays. Those objects need no check, because
 // publishers fall back to the levels if the test fails.
 func holdingTopology(l *ladder.Ladder) ladder.Topology {
-	t, names := l.Holding(), l.HoldingQueues()
+	t := l.Holding()
+	names := l.HoldingQueues()
 	t.Exchanges = slices.DeleteFunc(t.Exchanges, func(e ladder.Exchange) bool { return !slices.Contains(names, e.Name) })
 	t.Queues = slices.DeleteFunc(t.Queues, func(q ladder.Queue) bool { return !slices.Contains(names, q.Name) })
 	t.Bindings = slices.DeleteFunc(t.Bindings, func(b ladder.Binding) bool { return !slices.Contains(names, b.Source) })
@@ -78,7 +79,8 @@ func countHoldingQueues(ctx context.Context, client *broker.Client, sess *sessio
 		state, err := countQueue(ctx, client, sess, s, name)
 		switch refused, ok := broker.AsRefusal(err); {
 		case err == nil:
-			s.Depths.Ready[name], s.Holding.HasConsumer[name] = int64(state.Messages), used && state.Consumers > 0
+			s.Depths.Ready[name] = int64(state.Messages)
+			s.Holding.HasConsumer[name] = used && state.Consumers > 0
 			found = append(found, name)
 		case errors.Is(err, broker.ErrUncounted):
 		case !ok || ctx.Err() != nil:
@@ -99,7 +101,8 @@ const (
 // findBlockedHolding finds holding queues whose ready messages do not leave. A busy, healthy queue
 // has ready messages too, so a queue counts as blocked only if its ready count never falls.
 func findBlockedHolding(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
-	s.Holding.Blocked = slices.DeleteFunc(slices.Clone(s.Holding.Queues), func(name string) bool { return s.Depths.Ready[name] == 0 || s.IsUnavailable(name) })
+	skip := func(name string) bool { return s.Depths.Ready[name] == 0 || s.IsUnavailable(name) }
+	s.Holding.Blocked = slices.DeleteFunc(slices.Clone(s.Holding.Queues), skip)
 	for i := 0; i < readySamples && len(s.Holding.Blocked) > 0; i++ {
 		// Randomize the interval, or a periodic publisher could make all samples look the same.
 		if err := await.Sleep(ctx, rand.N(2*readyInterval)); err != nil {

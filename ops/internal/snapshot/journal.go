@@ -51,7 +51,8 @@ func readJournal(ctx context.Context, client *broker.Client, s *Snapshot) error 
 		if err != nil && !errors.Is(err, management.ErrNotFound) {
 			return err
 		}
-		j.Unbound = !slices.ContainsFunc(bindings, func(b management.Binding) bool { return b.Destination == name && b.DestinationType == "queue" })
+		leadsToStream := func(b management.Binding) bool { return b.Destination == name && b.DestinationType == "queue" }
+		j.Unbound = !slices.ContainsFunc(bindings, leadsToStream)
 	}
 	s.Journal = j
 	return nil
@@ -65,7 +66,8 @@ func readJournalByAMQP(ctx context.Context, client *broker.Client, sess *session
 	}
 	limited, cancel := context.WithTimeout(ctx, stepTimeout(ctx, client))
 	defer cancel()
-	name, j := client.Ladder.JournalStream(), Journal{Known: true}
+	name := client.Ladder.JournalStream()
+	j := Journal{Known: true}
 	err := sess.Do(limited, func(ch *amqp.Channel) error {
 		return ch.ExchangeDeclarePassive(name, "fanout", true, false, false, false, nil)
 	})
@@ -84,7 +86,8 @@ func readJournalByAMQP(ctx context.Context, client *broker.Client, sess *session
 	case ok && session.NodeDown(refused):
 		j.Queue = management.Queue{Name: name, State: NodeDown}
 	case !broker.IsNotFound(err):
-		j, s.Unchecked = Journal{}, append(s.Unchecked, "the journal: "+err.Error())
+		j = Journal{}
+		s.Unchecked = append(s.Unchecked, "the journal: "+err.Error())
 	}
 	s.Journal = j
 	return nil
@@ -106,7 +109,14 @@ func (s *Snapshot) Retention(q management.Queue) (age time.Duration, bytes int64
 
 const day = 24 * time.Hour
 
-var ageUnits = map[string]time.Duration{"Y": 365 * day, "M": 30 * day, "D": day, "h": time.Hour, "m": time.Minute, "s": time.Second}
+var ageUnits = map[string]time.Duration{
+	"Y": 365 * day,
+	"M": 30 * day,
+	"D": day,
+	"h": time.Hour,
+	"m": time.Minute,
+	"s": time.Second,
+}
 
 // parseAge parses a max-age, such as "7D". It returns 0 if the text is invalid or overflows.
 func parseAge(text string) time.Duration {

@@ -95,13 +95,19 @@ func (s *Snapshot) addStranded(client *broker.Client, parking management.Queue, 
 	if !ok || l.Config().Name == client.Ladder.Config().Name {
 		return
 	}
-	found := Stranded{Ladder: l, Parked: optional.OrZero(parking.Messages), Waiting: s.HeldMessages(l), HasBindings: hasBindings}
+	found := Stranded{
+		Ladder:      l,
+		Parked:      optional.OrZero(parking.Messages),
+		Waiting:     s.HeldMessages(l),
+		HasBindings: hasBindings,
+	}
 	for _, q := range s.Ladders.listed {
 		if strings.HasPrefix(q.Name, l.String()+".level-") {
 			found.Waiting += optional.OrZero(q.Messages)
 		}
 	}
-	if found.Parked > 0 || found.Waiting > 0 && !hasBindings {
+	willPark := found.Waiting > 0 && !hasBindings
+	if found.Parked > 0 || willPark {
 		s.Ladders.Stranded = append(s.Ladders.Stranded, found)
 	}
 }
@@ -124,8 +130,14 @@ func findSiblings(client *broker.Client, s *Snapshot) (siblings []Sibling) {
 		case slices.ContainsFunc(siblings, func(found Sibling) bool { return found.Ladder.String() == l.String() }):
 		case q.Name == l.ParkingQueue():
 			siblings = append(siblings, Sibling{Ladder: l, Parked: q.Ready, UnsafeToRead: s.UnsafeToRead(q)})
-		case !s.isListed(l.ParkingQueue()) && (s.HeldMessages(l) > 0 || q.Name == l.StoppedQueue()):
-			siblings = append(siblings, Sibling{Ladder: l, Orphan: true, Parked: new(int64), Waiting: new(s.HeldMessages(l))})
+		case s.isListed(l.ParkingQueue()): // the sibling is found by that queue
+		case s.HeldMessages(l) > 0 || q.Name == l.StoppedQueue():
+			siblings = append(siblings, Sibling{
+				Ladder:  l,
+				Orphan:  true,
+				Parked:  new(int64),
+				Waiting: new(s.HeldMessages(l)),
+			})
 		}
 	}
 	return siblings
@@ -138,9 +150,11 @@ func otherLadderOf(client *broker.Client, q management.Queue) (*ladder.Ladder, b
 		return nil, false
 	}
 	config := client.Ladder.Config()
-	config.QueueType, config.Journal = cmp.Or(ladder.QueueType(q.Type), config.QueueType), false
-	shape, unit := path.Ext(name), ""
+	config.QueueType = cmp.Or(ladder.QueueType(q.Type), config.QueueType)
+	config.Journal = false
+	shape := path.Ext(name)
 	config.Name = strings.TrimSuffix(name, shape)
+	var unit string
 	// The comparison of names below catches parse errors.
 	_, _ = fmt.Sscanf(shape, ".%dx%s", &config.Levels, &unit)
 	config.Unit, _ = time.ParseDuration(unit)
@@ -180,7 +194,8 @@ func findLegacySibling(ctx context.Context, client *broker.Client, sess *session
 	if config.Levels != ladder.DefaultLevels {
 		return
 	}
-	config.Levels, config.Journal = legacyDefaultLevels, false
+	config.Levels = legacyDefaultLevels
+	config.Journal = false
 	l, err := ladder.New(config)
 	if err != nil {
 		return

@@ -75,7 +75,8 @@ func findLeftovers(ctx context.Context, client *broker.Client, s *Snapshot) erro
 		markInUse(q)
 	}
 	s.Leftovers.Entries = slices.DeleteFunc(slices.Collect(maps.Values(entries)), func(e LeftoverEntry) bool {
-		return !isIdle(e.Queue) || e.Names.Exchange() == "" && len(s.Bindings[e.Names.Queue()]) > 0
+		boundToQueue := e.Names.Exchange() == "" && len(s.Bindings[e.Names.Queue()]) > 0
+		return !isIdle(e.Queue) || boundToQueue
 	})
 	slices.SortFunc(s.Leftovers.Entries, func(a, b LeftoverEntry) int { return strings.Compare(a.Names.Queue(), b.Names.Queue()) })
 	left, err := dropBoundQueues(ctx, client, s.leftoverFailedQueues(client.Ladder, failed))
@@ -102,7 +103,8 @@ func (s *Snapshot) leftoverFailedQueues(l *ladder.Ladder, failed map[string]mana
 	})
 	for name, q := range failed {
 		queue := sourceQueueOf(name)
-		if gone[entry.Of(l.String(), queue)] && !slices.ContainsFunc(successors, func(q management.Queue) bool { return strings.Contains(q.Name, queue) }) {
+		mayBeSuccessor := func(q management.Queue) bool { return strings.Contains(q.Name, queue) }
+		if gone[entry.Of(l.String(), queue)] && !slices.ContainsFunc(successors, mayBeSuccessor) {
 			left = append(left, q)
 		}
 	}
@@ -110,7 +112,9 @@ func (s *Snapshot) leftoverFailedQueues(l *ladder.Ladder, failed map[string]mana
 }
 
 func isIdle(q management.Queue) bool {
-	return optional.OrZero(q.Messages)+q.Held()+optional.OrZero(q.Consumers) == 0 && (q.State == "" || q.State == "running" || q.State == "idle")
+	unused := optional.OrZero(q.Messages)+q.Held()+optional.OrZero(q.Consumers) == 0
+	normalState := q.State == "" || q.State == "running" || q.State == "idle"
+	return unused && normalState
 }
 
 // listEntryObjects returns the entry objects of each target that still has its entry queue or one
@@ -128,7 +132,11 @@ func listEntryObjects(ctx context.Context, client *broker.Client, s *Snapshot) (
 	isMissing := func(exchange string) bool { return s.Exchange[exchange].Name == "" }
 	for _, exchange := range s.Entries.Exchanges {
 		if names := entry.OfExchange(client.Ladder.String(), exchange); len(s.Bindings[names.Link()]) == 0 {
-			entries[names] = LeftoverEntry{names, s.Entries.Queues[names], slices.DeleteFunc(broker.ExchangesBefore(client.Ladder, exchange), isMissing)}
+			entries[names] = LeftoverEntry{
+				Names:     names,
+				Queue:     s.Entries.Queues[names],
+				Exchanges: slices.DeleteFunc(broker.ExchangesBefore(client.Ladder, exchange), isMissing),
+			}
 		}
 	}
 	all := entry.Names{Ladder: client.Ladder.String()}
@@ -136,11 +144,13 @@ func listEntryObjects(ctx context.Context, client *broker.Client, s *Snapshot) (
 	for i, prefix := range prefixes {
 		prefixes[i] = regexp.QuoteMeta(prefix)
 	}
-	exchanges, err := client.Management.Names(ctx, "exchanges", client.VHost, regexp.MustCompile(broker.AnyPrefix(prefixes...)))
+	pattern := regexp.MustCompile(broker.AnyPrefix(prefixes...))
+	exchanges, err := client.Management.Names(ctx, "exchanges", client.VHost, pattern)
 	for _, name := range exchanges {
 		if names, ok := entry.Owner(all.Ladder, name); ok {
 			e := entries[names]
-			e.Names, e.Exchanges = names, append(e.Exchanges, name)
+			e.Names = names
+			e.Exchanges = append(e.Exchanges, name)
 			entries[names] = e
 		}
 	}

@@ -23,19 +23,23 @@ type Pause struct {
 // listPauses lists these exchanges, and then requests the bindings of each.
 func listPauses(ctx context.Context, client *broker.Client, s *Snapshot) (map[entry.Names]Pause, error) {
 	all := entry.Names{Ladder: client.Ladder.String()}
-	listed, err := client.Management.ExchangeArguments(ctx, client.VHost, broker.AnyPrefix(regexp.QuoteMeta(string(all.Paused())), regexp.QuoteMeta(all.PauseNote())))
+	pattern := broker.AnyPrefix(regexp.QuoteMeta(string(all.Paused())), regexp.QuoteMeta(all.PauseNote()))
+	listed, err := client.Management.ExchangeArguments(ctx, client.VHost, pattern)
 	if err != nil {
 		return nil, err
 	}
 	pauses := map[entry.Names]Pause{}
 	var markers []string
 	for name, arguments := range listed {
-		if names, ok := entry.ParsePaused(all.Ladder, name); ok {
-			p := Pause{Since: timeArgument(arguments, entry.PausedSince)}
-			p.By, _ = listed[names.PauseNote()][entry.PausedBy].(string)
-			p.Note, _ = listed[names.PauseNote()][entry.PausedWhy].(string)
-			pauses[names], markers = p, append(markers, name)
+		names, ok := entry.ParsePaused(all.Ladder, name)
+		if !ok {
+			continue
 		}
+		p := Pause{Since: timeArgument(arguments, entry.PausedSince)}
+		p.By, _ = listed[names.PauseNote()][entry.PausedBy].(string)
+		p.Note, _ = listed[names.PauseNote()][entry.PausedWhy].(string)
+		pauses[names] = p
+		markers = append(markers, name)
 	}
 	if err := readBindings(ctx, client, s, markers); err != nil {
 		return nil, err
@@ -51,7 +55,8 @@ func listPauses(ctx context.Context, client *broker.Client, s *Snapshot) (map[en
 // marker exchange that is bound only to a timer queue. When that queue expires, the broker deletes
 // the marker. If the marker has any other binding, the marker stays and the pause does not end.
 func endOfPause(names entry.Names, bindings []management.Binding) time.Time {
-	if len(bindings) == 0 || slices.ContainsFunc(bindings, func(b management.Binding) bool { return b.Destination != names.PauseTimer() }) {
+	outlivesTimer := func(b management.Binding) bool { return b.Destination != names.PauseTimer() }
+	if len(bindings) == 0 || slices.ContainsFunc(bindings, outlivesTimer) {
 		return time.Time{}
 	}
 	return timeArgument(bindings[0].Arguments, entry.PausedUntil)

@@ -57,7 +57,8 @@ func ReadSettings(ctx context.Context, client *broker.Client, queues []string) (
 // RabbitMQ versions show a queue's policy only if the queue has statistics.
 func (s *Snapshot) queuesReportPolicies() bool {
 	for _, q := range s.Queue {
-		if q.Messages != nil && !s.Broker.statisticsOff || q.Policy != "" || q.OperatorPolicy != "" {
+		hasStatistics := q.Messages != nil && !s.Broker.statisticsOff
+		if hasStatistics || q.Policy != "" || q.OperatorPolicy != "" {
 			return true
 		}
 	}
@@ -118,7 +119,9 @@ func (s *Snapshot) Setting(q management.Queue, key string) any {
 	for _, p := range s.PolicyValues(q, key) {
 		least, _ := Integer(value)
 		limit, isLimit := Integer(p.Value)
-		if value == nil || policyWins || isLimit && limit >= 0 && (least < 0 || limit < least) {
+		setsLimit := isLimit && limit >= 0
+		stricter := setsLimit && (least < 0 || limit < least)
+		if value == nil || policyWins || stricter {
 			value = p.Value
 		}
 	}
@@ -164,7 +167,8 @@ const DelayedRetryType = "delayed-retry-type"
 func (s *Snapshot) DelaysRequeues(q management.Queue) bool {
 	kind := s.Setting(q, DelayedRetryType)
 	least, _ := Integer(s.Setting(q, "delayed-retry-min"))
-	return q.Type == string(ladder.Quorum) && kind != nil && kind != "disabled" && least > 0
+	enabled := kind != nil && kind != "disabled"
+	return q.Type == string(ladder.Quorum) && enabled && least > 0
 }
 
 // RejectsOnOverflow reports whether a queue rejects messages when it has reached a limit.
@@ -180,5 +184,8 @@ func (s *Snapshot) IsTemporary(q management.Queue) bool {
 
 // CanBeFull reports whether a queue has a limit at which it rejects messages.
 func (s *Snapshot) CanBeFull(q management.Queue) bool {
-	return s.RejectsOnOverflow(q) && (s.Setting(q, "max-length") != nil || s.Setting(q, "max-length-bytes") != nil)
+	if !s.RejectsOnOverflow(q) {
+		return false
+	}
+	return s.Setting(q, "max-length") != nil || s.Setting(q, "max-length-bytes") != nil
 }

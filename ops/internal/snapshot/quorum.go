@@ -74,7 +74,11 @@ var ladderOrFailed = regexp.MustCompile(broker.SizePattern + `|\.failed$`)
 // QueuePattern returns a name filter for the management API. It matches at least the given queues,
 // the queues of all ladders, and the failed queues.
 func QueuePattern(client *broker.Client, queues []string) string {
-	patterns := []string{ladderOrFailed.String(), "^" + broker.ObjectPattern(client.Ladder), "^" + regexp.QuoteMeta(client.Ladder.String()+".")}
+	patterns := []string{
+		ladderOrFailed.String(),
+		"^" + broker.ObjectPattern(client.Ladder),
+		"^" + regexp.QuoteMeta(client.Ladder.String()+"."),
+	}
 	for _, name := range slices.Concat(queues, client.FailedQueues) {
 		if !ladderOrFailed.MatchString(name) {
 			patterns = append(patterns, "^"+regexp.QuoteMeta(name)+"$")
@@ -141,7 +145,9 @@ func (s *Snapshot) withLeader(q management.Queue) management.Queue {
 			s.Unchecked = append(s.Unchecked, uncheckedMembers)
 		}
 	}
-	q.Leader, q.Members, q.Online = current.Leader, current.Members, current.Online
+	q.Leader = current.Leader
+	q.Members = current.Members
+	q.Online = current.Online
 	return q
 }
 
@@ -149,13 +155,18 @@ func (s *Snapshot) withLeader(q management.Queue) management.Queue {
 // queue blocks for up to a minute.
 func (s *Snapshot) IsUnavailable(queue string) bool {
 	q := s.Quorum[queue]
-	return len(q.Members) > 0 && q.Leader == "" || LacksMajority(q)
+	lacksLeader := len(q.Members) > 0 && q.Leader == ""
+	return lacksLeader || LacksMajority(q)
 }
 
 // ReadingCanBlock reports whether reading from a queue may hang. The result is true whenever a node
 // is reported as down, because that node may only be partitioned, and we may be connected to it.
 func (s *Snapshot) ReadingCanBlock() bool {
-	return len(s.Broker.NodesDown) > 0 || len(s.Depths.Uncounted) > 0 || slices.ContainsFunc(slices.Collect(maps.Keys(s.Depths.Ready)), s.IsUnavailable)
+	if len(s.Broker.NodesDown) > 0 || len(s.Depths.Uncounted) > 0 {
+		return true
+	}
+	counted := slices.Collect(maps.Keys(s.Depths.Ready))
+	return slices.ContainsFunc(counted, s.IsUnavailable)
 }
 
 // LacksMajority reports whether half or more of a queue's members are down.
@@ -178,7 +189,8 @@ func (s *Snapshot) IsDown(q management.Queue) bool {
 	if len(q.Members) > 0 {
 		return false
 	}
-	return slices.Contains(s.Broker.NodesDown, q.Node) || !slices.Contains([]string{"", "running", "live", "idle", "flow"}, q.State)
+	runningStates := []string{"", "running", "live", "idle", "flow"}
+	return slices.Contains(s.Broker.NodesDown, q.Node) || !slices.Contains(runningStates, q.State)
 }
 
 // NodeDown is the state of a classic queue whose node is down. Only the queue's name is known then.
@@ -201,17 +213,20 @@ func (s *Snapshot) UnderReplicated(queues []string) []string {
 // PrefixedQuorumQueues returns all quorum queues whose names have the ladder's prefix. They include
 // the queues that are not part of its topology, such as the timer of a pause.
 func (s *Snapshot) PrefixedQuorumQueues(l *ladder.Ladder) []string {
-	return slices.DeleteFunc(slices.Collect(maps.Keys(s.Quorum)), func(name string) bool { return !strings.HasPrefix(name, l.String()+".") })
+	names := slices.Collect(maps.Keys(s.Quorum))
+	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, l.String()+".") })
 }
 
 // GrowAdvice returns the instructions that an operator needs to grow the queues to WantedMembers.
 func (s *Snapshot) GrowAdvice(l *ladder.Ladder, queues []string) string {
 	var commands []string
-	added, verb := map[string]int{}, "Run "
+	added := map[string]int{}
+	verb := "Run "
 	for _, node := range slices.Concat(s.Broker.NodesUp, s.Broker.NodesDown) {
 		var growing []string
 		for _, name := range queues {
-			if members := s.Quorum[name].Members; len(members)+added[name] < s.WantedMembers() && !slices.Contains(members, node) {
+			members := s.Quorum[name].Members
+			if len(members)+added[name] < s.WantedMembers() && !slices.Contains(members, node) {
 				growing = append(growing, name)
 				added[name]++
 			}
@@ -222,8 +237,10 @@ func (s *Snapshot) GrowAdvice(l *ladder.Ladder, queues []string) string {
 		if slices.Contains(s.Broker.NodesDown, node) {
 			verb = "Start all nodes. Run "
 		}
+		vhostPattern := "^" + regexp.QuoteMeta(s.Broker.VHost) + "$"
+		queuePattern := s.growPattern(l, node, growing)
 		commands = append(commands, fmt.Sprintf("`rabbitmq-queues grow %s all --vhost-pattern %s --queue-pattern %s`",
-			suggest.Word(node), suggest.Quote("^"+regexp.QuoteMeta(s.Broker.VHost)+"$"), suggest.Quote(s.growPattern(l, node, growing))))
+			suggest.Word(node), suggest.Quote(vhostPattern), suggest.Quote(queuePattern)))
 	}
 	return verb + strings.Join(commands, ", then ") + ". Repeat a command that fails while new members catch up."
 }
@@ -231,10 +248,14 @@ func (s *Snapshot) GrowAdvice(l *ladder.Ladder, queues []string) string {
 // growPattern returns a --queue-pattern for the given queues, which must be sorted. It uses the
 // ladder's prefix in place of single names, provided that no other queue would grow as a result.
 func (s *Snapshot) growPattern(l *ladder.Ladder, node string, queues []string) string {
-	prefix, whole := l.String()+".", true
+	prefix := l.String() + "."
+	whole := true
 	for name, q := range s.Quorum {
 		_, meant := slices.BinarySearch(queues, name)
-		whole = whole && (meant || !strings.HasPrefix(name, prefix) || slices.Contains(q.Members, node))
+		if !meant && strings.HasPrefix(name, prefix) && !slices.Contains(q.Members, node) {
+			whole = false
+			break
+		}
 	}
 	patterns := make([]string, len(queues))
 	for i, name := range queues {

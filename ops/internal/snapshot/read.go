@@ -42,8 +42,11 @@ func Read(ctx context.Context, client *broker.Client) (*Snapshot, error) {
 		s.Broker.Cluster = cmp.Or(s.Broker.Cluster, sess.Cluster())
 		return readFromAMQP(ctx, client, sess, s)
 	})
-	if amqpAnswers := len(s.Depths.Ready) > 0; err != nil && amqpAnswers && !s.UsedAPI && deadline.Remaining(ctx) == 0 {
-		s.Depths.OutOfTime, s.Unchecked, err = true, append(s.Unchecked, uncheckedOutOfTime), nil
+	onlyAMQPAnswered := len(s.Depths.Ready) > 0 && !s.UsedAPI
+	if err != nil && onlyAMQPAnswered && deadline.Remaining(ctx) == 0 {
+		s.Depths.OutOfTime = true
+		s.Unchecked = append(s.Unchecked, uncheckedOutOfTime)
+		err = nil
 	}
 	if err != nil && errors.Is(s.APIError, management.ErrUnreachable) && errors.As(s.APIError, new(deadline.Error)) {
 		err = fmt.Errorf("%w; the management API has not answered either", err)
@@ -67,7 +70,8 @@ func readFromAPI(ctx context.Context, client *broker.Client, s *Snapshot) error 
 		Optional("quorum queues without a leader", readLeaders),
 		readLevelHistories, findCrashedWorkers, sampleDeadLetters,
 	)
-	s.UsedAPI, s.Legacy = err == nil, legacyQueues(client.Ladder, s)
+	s.UsedAPI = err == nil
+	s.Legacy = legacyQueues(client.Ladder, s)
 	s.reportMissingStatistics()
 	return err
 }
@@ -95,14 +99,17 @@ func ReadSummary(ctx context.Context, client *broker.Client, s *Snapshot) (stuck
 	if err := ReadOverview(ctx, client, s); err != nil {
 		return nil, err
 	}
-	delivery, parking := client.Ladder.DeliveryExchange(), client.Ladder.ParkingQueue()
-	if s.Bindings[delivery], err = client.Management.BindingsFrom(ctx, client.VHost, delivery); err != nil && !errors.Is(err, management.ErrNotFound) {
+	delivery := client.Ladder.DeliveryExchange()
+	s.Bindings[delivery], err = client.Management.BindingsFrom(ctx, client.VHost, delivery)
+	if err != nil && !errors.Is(err, management.ErrNotFound) {
 		return nil, err
 	}
 	if err := followDelivery(ctx, client, s); err != nil {
 		return nil, err
 	}
-	if s.Queue[parking], err = client.Management.Queue(ctx, client.VHost, parking); err != nil && !errors.Is(err, management.ErrNotFound) {
+	parking := client.Ladder.ParkingQueue()
+	s.Queue[parking], err = client.Management.Queue(ctx, client.VHost, parking)
+	if err != nil && !errors.Is(err, management.ErrNotFound) {
 		return nil, err
 	}
 	s.Queue[parking] = s.withTotals(s.Queue[parking])
@@ -114,7 +121,9 @@ func ReadSummary(ctx context.Context, client *broker.Client, s *Snapshot) (stuck
 		return nil, err
 	}
 	for _, q := range s.Ladders.listed {
-		if q.Held()+optional.OrZero(q.Delayed) > 0 && strings.HasPrefix(q.Name, client.Ladder.String()+".level-") || slices.Contains(s.Holding.Queues, q.Name) {
+		unreadable := q.Held() + optional.OrZero(q.Delayed)
+		isLevelWithUnreadable := unreadable > 0 && strings.HasPrefix(q.Name, client.Ladder.String()+".level-")
+		if isLevelWithUnreadable || slices.Contains(s.Holding.Queues, q.Name) {
 			s.Queue[q.Name] = q
 		}
 	}
@@ -149,7 +158,9 @@ func Optional(subject string, step Step) Step {
 		limited, cancel := deadline.Within(ctx, stepTimeout(ctx, client))
 		defer cancel()
 		err := step(limited, client, s)
-		if _, refused := errors.AsType[*management.StatusError](err); refused || err != nil && limited.Err() != nil && ctx.Err() == nil {
+		_, refused := errors.AsType[*management.StatusError](err)
+		timedOut := err != nil && limited.Err() != nil && ctx.Err() == nil
+		if refused || timedOut {
 			s.Unchecked = append(s.Unchecked, subject+": "+err.Error())
 			return nil
 		}

@@ -33,7 +33,12 @@ type Resolver struct {
 
 // NewResolver reads the bindings. Without the management API, all destinations count as bound.
 func NewResolver(ctx context.Context, client *broker.Client) (*Resolver, error) {
-	r := &Resolver{ladder: client.Ladder, queueByAddress: map[string]string{}, entryTargets: map[string]string{}, exchanges: map[string]bool{}}
+	r := &Resolver{
+		ladder:         client.Ladder,
+		queueByAddress: map[string]string{},
+		entryTargets:   map[string]string{},
+		exchanges:      map[string]bool{},
+	}
 	if client.Management == nil {
 		return r, nil
 	}
@@ -69,7 +74,8 @@ func (r *Resolver) liveBindings(ctx context.Context, client *broker.Client) ([]m
 	if err != nil {
 		return nil, err
 	}
-	s, exchanges := New(), map[string]bool{}
+	s := New()
+	exchanges := map[string]bool{}
 	for _, b := range bindings {
 		if names, ok := entryOfBinding(client.Ladder.String(), b); ok {
 			exchanges[names.Queue()] = true
@@ -100,7 +106,8 @@ func (r *Resolver) readExchanges(ctx context.Context, client *broker.Client, del
 		if exchange == "" {
 			continue
 		}
-		objects, sources := broker.Internals.ExchangeObjects(r.ladder, exchange), []string{exchange}
+		objects := broker.Internals.ExchangeObjects(r.ladder, exchange)
+		sources := []string{exchange}
 		for _, e := range objects.Exchanges {
 			sources = append(sources, e.Name)
 		}
@@ -190,8 +197,11 @@ func (r *Resolver) Resolve(destination string, d *ladder.Delivery) (string, bool
 	if _, err := r.ladder.BindingKey(destination); err != nil {
 		return destination, true // publishing reports an invalid destination
 	}
+	if r.routes != nil && len(r.routes.To(destination)) == 0 {
+		return destination, false
+	}
 	_, isAddress := entry.ParseAddress(r.ladder.String(), destination)
-	if r.routes != nil && len(r.routes.To(destination)) == 0 || isAddress && !broker.HasEntries(r.ladder) {
+	if isAddress && !broker.HasEntries(r.ladder) {
 		return destination, false
 	}
 	return destination, true

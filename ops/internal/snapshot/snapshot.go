@@ -55,11 +55,16 @@ func New() *Snapshot {
 		Bindings: map[string][]management.Binding{},
 		Depths:   Depths{Ready: map[string]int64{}},
 		DeadLetters: DeadLetters{
-			History: map[string]history{}, Stuck: map[string]int64{}, MaybeStuck: map[string]int64{}, workerStayedFull: map[string]bool{},
+			History:          map[string]history{},
+			Stuck:            map[string]int64{},
+			MaybeStuck:       map[string]int64{},
+			workerStayedFull: map[string]bool{},
 		},
 		Holding: Holding{HasConsumer: map[string]bool{}},
 		Entries: Entries{
-			Queues: map[entry.Names]management.Queue{}, BacklogAge: map[entry.Names]time.Duration{}, Switching: map[entry.Names]bool{},
+			Queues:     map[entry.Names]management.Queue{},
+			BacklogAge: map[entry.Names]time.Duration{},
+			Switching:  map[entry.Names]bool{},
 		},
 		Ladders: Ladders{EntryMessages: map[string]int64{}},
 	}

@@ -27,7 +27,9 @@ func (s *Snapshot) withTotals(q management.Queue) management.Queue {
 	if t.Messages == nil || t.Ready == nil || t.Unacknowledged == nil {
 		return q
 	}
-	q.Messages, q.Ready, q.Unacknowledged = t.Messages, t.Ready, t.Unacknowledged
+	q.Messages = t.Messages
+	q.Ready = t.Ready
+	q.Unacknowledged = t.Unacknowledged
 	// In the ladder's queues with a TTL, a message that is neither ready nor unacknowledged is a
 	// dead letter. In other queues it could also be a message that RabbitMQ delays natively.
 	if q.Type == string(ladder.Quorum) && q.Arguments["x-message-ttl"] != nil {

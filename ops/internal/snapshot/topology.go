@@ -114,7 +114,8 @@ func verifyObjects(ctx context.Context, client *broker.Client, sess *session.Ses
 		case !refused || ctx.Err() != nil:
 			return broker.WrapError(ctx, "verify "+what, err)
 		default:
-			s.Verification.Refused, s.Verification.Reason = append(s.Verification.Refused, what), err.Error()
+			s.Verification.Refused = append(s.Verification.Refused, what)
+			s.Verification.Reason = err.Error()
 		}
 	}
 	slices.Sort(s.Verification.Missing)
