@@ -49,9 +49,17 @@ func (c *actionsCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 	}
 	actions, earlier := lastN(slices.Values(r.Actions(r.query)), r.limit)
 	_, err = listFormat[ops.Action]{
-		newCSVWriter: sheet.Actions, emptyText: request.emptyText("The journal has no actions.", "No action matches."),
-		columns: []column{{title: "time"}, nameColumn("by", 0), {title: "action"}, nameColumn("queue", 0), countColumn("count", 0), {title: "details", minWidth: 24}},
-		row:     actionRow,
+		newCSVWriter: sheet.Actions,
+		emptyText:    request.emptyText("The journal has no actions.", "No action matches."),
+		columns: []column{
+			{title: "time"},
+			nameColumn("by", 0),
+			{title: "action"},
+			nameColumn("queue", 0),
+			countColumn("count", 0),
+			{title: "details", minWidth: 24},
+		},
+		row: actionRow,
 	}.print(stdio.out, flags, actions)
 	if err != nil {
 		return err
@@ -68,12 +76,18 @@ func actionRow(a ops.Action) []any {
 	if a.Unfinished {
 		count = cell{text: count.text + " or more, unfinished", short: count.text + "+ unfinished", style: warn}
 	}
+	parts := []struct{ label, text string }{
+		{"", a.Filter},
+		{"note: ", a.Note},
+		{"ended early: ", a.Error},
+	}
 	var details []string
-	for _, part := range [...]struct{ label, text string }{{"", a.Filter}, {"note: ", a.Note}, {"ended early: ", a.Error}} {
+	for _, part := range parts {
 		if part.text != "" {
 			details = append(details, part.label+excerpt(part.text))
 		}
 	}
 	text := strings.Join(details, "; ")
-	return []any{timeCell(a.Time), a.By, a.Kind, a.Queue, count, cell{text: text, short: collapseSpace(text)}}
+	detailsCell := cell{text: text, short: collapseSpace(text)}
+	return []any{timeCell(a.Time), a.By, a.Kind, a.Queue, count, detailsCell}
 }

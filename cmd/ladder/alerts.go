@@ -110,8 +110,19 @@ func (r *alertRules) buildFile() ruleFile {
 	if r.supportsHoldingQueues() {
 		rules = append(rules, r.holdingBlockedRule(), r.holdingStuckRule(), r.holdingMissingRule())
 	}
-	rules = append(rules, r.publishFailsRule(), r.messagesFailRule(), r.holdsBackRule(), r.lateRule(), r.findingRule(), r.inspectionFailsRule(),
-		r.timersOverdueRule(), r.timersUnsendableRule(), r.schedulesPausedRule(), r.runsSkippedRule(), r.notesDroppedRule())
+	rules = append(rules,
+		r.publishFailsRule(),
+		r.messagesFailRule(),
+		r.holdsBackRule(),
+		r.lateRule(),
+		r.findingRule(),
+		r.inspectionFailsRule(),
+		r.timersOverdueRule(),
+		r.timersUnsendableRule(),
+		r.schedulesPausedRule(),
+		r.runsSkippedRule(),
+		r.notesDroppedRule(),
+	)
 	return ruleFile{[]ruleGroup{{Name: r.ladder.String(), Rules: rules}}}
 }
 
@@ -120,7 +131,13 @@ func (r *alertRules) newRule(name, severity, wait, expr, summary, description st
 	maps.Copy(labels, r.labels)
 	const command = "`ladder "
 	description = strings.ReplaceAll(description, command, escapeTemplate(commandline.Complete(command, r.ladder)))
-	return alertRule{Alert: name, Expr: expr, For: wait, Labels: labels, Annotations: map[string]string{"summary": summary, "description": description}}
+	return alertRule{
+		Alert:       name,
+		Expr:        expr,
+		For:         wait,
+		Labels:      labels,
+		Annotations: map[string]string{"summary": summary, "description": description},
+	}
 }
 
 // labelArgument returns a template that writes a label as the last argument of a shell command.
@@ -156,11 +173,15 @@ func (r *alertRules) levelStalledRule(k int) alertRule {
 	} {
 		// Compare each counter with its value one window earlier. PromQL's increase() would miss
 		// the first publishes of a counter that has just appeared.
-		now, within := lastInWindow(published), promDuration(lookbackWindow)
+		now := lastInWindow(published)
+		within := promDuration(lookbackWindow)
 		conditions = append(conditions, fmt.Sprintf("count(%s unless %s == last_over_time(%s[%s] offset %s))", now, now, published, within, within))
 	}
-	wait, level := r.ladder.Config().Unit<<k, escapeTemplate(r.ladder.Level(k))
-	rule := r.newRule("LadderLevelNotFalling", "critical", promDuration(wait+max(r.allowance, lookbackWindow)), strings.Join(conditions, "\nunless on () "),
+	expr := strings.Join(conditions, "\nunless on () ")
+	wait := r.ladder.Config().Unit << k
+	firesAfter := wait + max(r.allowance, lookbackWindow)
+	level := escapeTemplate(r.ladder.Level(k))
+	rule := r.newRule("LadderLevelNotFalling", "critical", promDuration(firesAfter), expr,
 		"Messages do not leave "+level,
 		fmt.Sprintf("%s has had {{ $value }} messages for longer than its wait of %s, and none has arrived or left. Run `ladder inspect`.", level, formatDuration(wait)))
 	rule.Labels["queue"] = level // otherwise promtool reports the rules of the levels as duplicates
@@ -300,21 +321,24 @@ func (r *alertRules) atMostOnceRule() alertRule {
 	}
 	atLeastOnce := expired("at_least_once")
 	levelsFell := fmt.Sprintf("resets(%s[%s]) > 0", r.totalMessages(r.levelsPattern(0)), promDuration(lookbackWindow))
+	sharedOrForwarding := r.totalMessages(".+" + anyOf(entry.SharedInfix, ".forward"))
 	expr := fmt.Sprintf("%s > 2 * %s\nunless on () (%s\n  unless on () (%s and on () %s == 0))",
-		expired("at_most_once"), atLeastOnce, lastInWindow(r.totalMessages(".+"+anyOf(entry.SharedInfix, ".forward"))), levelsFell, atLeastOnce)
+		expired("at_most_once"), atLeastOnce, lastInWindow(sharedOrForwarding), levelsFell, atLeastOnce)
 	return r.newRule("LadderAtMostOnce", "warning", "5m", expr, "Messages expire in quorum queues without at-least-once dead-lettering",
 		"The queue may not belong to the ladder. If it does, a policy has turned at-least-once dead-lettering off. Run `ladder inspect`.")
 }
 
 func (r *alertRules) publishFailsRule() alertRule {
-	expr := fmt.Sprintf("sum by (error_type) (\n%s) > 0", r.increase(r.programMetric("messaging_client_sent_messages_total", `error_type!=""`), promDuration(lookbackWindow)))
+	failed := r.programMetric("messaging_client_sent_messages_total", `error_type!=""`)
+	expr := fmt.Sprintf("sum by (error_type) (\n%s) > 0", r.increase(failed, promDuration(lookbackWindow)))
 	return r.newRule("LadderPublishFails", "warning", "1m", expr, "Publishes to "+escapeTemplate(r.ladder.String())+" fail: {{ $labels.error_type }}",
 		"The programs got an error for each message. With the error `unknown`, the message may be in the ladder; with all others it is not. See the programs' logs.")
 }
 
 // messagesFailRule fires if consumers give up on messages and move them to a failed queue.
 func (r *alertRules) messagesFailRule() alertRule {
-	expr := fmt.Sprintf("sum by (messaging_destination_name) (\n%s) > 0", r.increase(r.consumedMessages(ladder.OutcomeFailed), promDuration(lookbackWindow)))
+	failed := r.consumedMessages(ladder.OutcomeFailed)
+	expr := fmt.Sprintf("sum by (messaging_destination_name) (\n%s) > 0", r.increase(failed, promDuration(lookbackWindow)))
 	return r.newRule("LadderMessagesFail", "warning", "1m", expr, "Messages of {{ $labels.messaging_destination_name }} have failed",
 		"They ran out of attempts, were too old or failed for good. Run `ladder failed list "+labelArgument("messaging_destination_name")+"` to see why. When the cause is repaired, run `ladder failed replay "+labelArgument("messaging_destination_name")+"`.")
 }
@@ -340,8 +364,9 @@ func (r *alertRules) holdsBackRule() alertRule {
 // case. There is no grace period after the consumers resume. Otherwise a queue with many short
 // outages could fall behind without any alert.
 func (r *alertRules) lateRule() alertRule {
+	buckets := r.increase(r.programMetric("ladder_lateness_seconds_bucket"), promDuration(lookbackWindow))
 	expr := fmt.Sprintf("histogram_quantile(0.99, sum by (messaging_destination_name, le) (\n%s)) > %g\nunless %s",
-		r.increase(r.programMetric("ladder_lateness_seconds_bucket"), promDuration(lookbackWindow)), r.maxLateness.Seconds(), r.consumersHoldingBack())
+		buckets, r.maxLateness.Seconds(), r.consumersHoldingBack())
 	return r.newRule("LadderLate", "warning", "1m", expr, "{{ $labels.messaging_destination_name }} gets messages late",
 		fmt.Sprintf("More than one in a hundred messages was handled over %s late. The consumer is too slow, was down, has held back or waits for its RateLimit. Otherwise the broker is late: run `ladder canary` to test it.", formatDuration(r.maxLateness)))
 }
@@ -395,14 +420,16 @@ func (r *alertRules) schedulesPausedRule() alertRule {
 
 // runsSkippedRule fires if recurring schedules skip occurrences for being too late (SkipLate).
 func (r *alertRules) runsSkippedRule() alertRule {
-	expr := fmt.Sprintf("sum by (job) (\n%s) > 0", r.increase(r.programMetric("ladder_timers_skipped_total"), promDuration(lookbackWindow)))
+	skipped := r.programMetric("ladder_timers_skipped_total")
+	expr := fmt.Sprintf("sum by (job) (\n%s) > 0", r.increase(skipped, promDuration(lookbackWindow)))
 	return r.newRule("LadderRunsSkipped", "warning", "1m", expr, "Schedules of {{ $labels.job }} have skipped runs",
 		"The runs were later than SkipLate allows, and will not be sent. See the log of {{ $labels.job }}. `ladder timers run` adds a run.")
 }
 
 // notesDroppedRule fires if programs drop records that they could not write to the journal stream.
 func (r *alertRules) notesDroppedRule() alertRule {
-	expr := fmt.Sprintf("sum by (job) (\n%s) > 0", r.increase(r.programMetric("ladder_journal_dropped_total"), promDuration(lookbackWindow)))
+	dropped := r.programMetric("ladder_journal_dropped_total")
+	expr := fmt.Sprintf("sum by (job) (\n%s) > 0", r.increase(dropped, promDuration(lookbackWindow)))
 	return r.newRule("LadderNotesDropped", "info", "1m", expr, "The journal lacks notes of {{ $labels.job }}",
 		"Messages are not affected, but the list of retries and the histories of messages are incomplete. See the log of {{ $labels.job }}, or run `ladder inspect`.")
 }

@@ -71,7 +71,8 @@ func (c *unbindCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	} else {
 		printNotice(stdio.err, "a running consumer binds its Destinations and its retries again, unless it is passive. See docs/changes.md.")
 	}
-	notBound := slices.DeleteFunc(slices.Clone(c.Destinations), func(destination string) bool { return !isKnown || slices.Contains(bound, destination) })
+	mayBeBound := func(destination string) bool { return !isKnown || slices.Contains(bound, destination) }
+	notBound := slices.DeleteFunc(slices.Clone(c.Destinations), mayBeBound)
 	return c.printResult(flags, stdio, notBound, func(destination string) string {
 		switch {
 		case !isKnown:

@@ -74,16 +74,23 @@ func printCanaryPaths(out io.Writer, report *ops.CanaryReport) error {
 
 // printCanary prints a table of the canary's test messages, and their totals.
 func printCanary(out io.Writer, report *ops.CanaryReport) error {
-	t := newTable(out, "  ", column{title: "delay"}, nameColumn("level", 0), countColumn("hops", 1), countColumn("arrived", 0), column{title: "lateness"})
+	t := newTable(out, "  ",
+		column{title: "delay"},
+		nameColumn("level", 0),
+		countColumn("hops", 1),
+		countColumn("arrived", 0),
+		column{title: "lateness"},
+	)
 	probes := slices.Concat(report.Probes, report.Holding)
 	for _, p := range probes {
-		level, lateness := "random", cell{text: formatDuration(p.Lateness.Round(100 * time.Microsecond))}
+		level := "random"
 		if p.Level >= 0 {
 			level = fmt.Sprintf("%02d", p.Level)
 		}
 		if p.Queue != "" {
 			level = strings.TrimPrefix(p.Queue, report.Ladder+".")
 		}
+		lateness := cell{text: formatDuration(p.Lateness.Round(100 * time.Microsecond))}
 		if p.Arrived == 0 {
 			lateness = cell{text: "LOST", style: bad}
 		}

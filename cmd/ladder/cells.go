@@ -48,7 +48,8 @@ func truncateError(text string, width int, parts ...textRange) string {
 	if host == 0 || slices.ContainsFunc(parts, func(s textRange) bool { return s.from < host }) {
 		return truncateAround(text, width, parts)
 	}
-	shifted, by := make([]textRange, len(parts)), host-len("…")
+	shifted := make([]textRange, len(parts))
+	by := host - len("…")
 	for i, s := range parts {
 		shifted[i] = textRange{s.from - by, s.to - by}
 	}
@@ -59,7 +60,8 @@ func formatLocalTime(t time.Time) string { return t.Local().Format(time.DateTime
 
 // formatShortTime formats a local time without the date or the year, if those are the current ones.
 func formatShortTime(t time.Time) string {
-	t, now := t.Local(), time.Now()
+	t = t.Local()
+	now := time.Now()
 	switch {
 	case t.Year() != now.Year():
 		return t.Format("2006-01-02 15:04")
@@ -81,7 +83,8 @@ func reasonCell(reason string) cell { return cell{text: excerpt(reason), short: 
 func withKey(key string, hasKey bool, reason cell) cell {
 	if hasKey {
 		prefix := fmt.Sprintf("(key %q) ", key)
-		reason.text, reason.short = strings.TrimSpace(prefix+reason.text), strings.TrimSpace(prefix+reason.short)
+		reason.text = strings.TrimSpace(prefix + reason.text)
+		reason.short = strings.TrimSpace(prefix + reason.short)
 	}
 	return reason
 }
@@ -99,7 +102,10 @@ func excerpt(text string) string {
 // bodyPreview decodes a body and returns its beginning, or an empty cell for a binary body. Pipes
 // get the first 80 characters in quotes.
 func bodyPreview(contentType, encoding string, body []byte) cell {
-	const pipeLimit, terminalLimit = 80, 500
+	const (
+		pipeLimit     = 80
+		terminalLimit = 500
+	)
 	body, err := content.Text(contentType, encoding, body)
 	switch {
 	case err != nil && !isPrintable(body):
@@ -107,7 +113,10 @@ func bodyPreview(contentType, encoding string, body []byte) cell {
 	case len(body) == 0 || !isPrintable(body):
 		return cell{}
 	}
-	preview := cell{text: fmt.Sprintf("%.*q", pipeLimit, body), short: collapseSpace(fmt.Sprintf("%.*s", terminalLimit, body))}
+	preview := cell{
+		text:  fmt.Sprintf("%.*q", pipeLimit, body),
+		short: collapseSpace(fmt.Sprintf("%.*s", terminalLimit, body)),
+	}
 	length := utf8.RuneCount(body)
 	if length > pipeLimit {
 		preview.text += "..."

@@ -180,14 +180,17 @@ func parseConfig(file []byte) (map[string]setting, error) {
 		return nil, fmt.Errorf("line %d: %s", textfile.Line(text, offset), cause)
 	}
 	d := json.NewDecoder(bytes.NewReader(text))
-	line, counted := 1, 0
+	line := 1
+	counted := 0
 	next := func() (json.Token, error) {
 		token, err := d.Token()
 		line += bytes.Count(text[counted:d.InputOffset()], []byte("\n"))
 		counted = int(d.InputOffset())
 		return token, err
 	}
-	if first, err := next(); err != nil || first != json.Delim('{') && first != nil {
+	first, err := next()
+	isObjectOrNull := first == json.Delim('{') || first == nil
+	if err != nil || !isObjectOrNull {
 		return nil, fmt.Errorf("line %d: the file must have an object such as %s, not an array or a single value", line, configExample)
 	}
 	settings := map[string]setting{}
@@ -217,7 +220,8 @@ var (
 func findSyntaxError(text string) (offset int, cause string) {
 	const otherQuotes = "'`‘’‚“”„«»"
 	// Append a NUL byte, so that the error for a truncated text has the offset len(text).
-	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal([]byte(text+"\x00"), new(json.RawMessage))); ok {
+	err := json.Unmarshal([]byte(text+"\x00"), new(json.RawMessage))
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 		offset = min(max(int(syntax.Offset)-1, 0), len(text))
 	}
 	// Go 1.26 points at the first byte of a wrong character, and Go 1.27 at the last.

@@ -158,13 +158,24 @@ func statPanel(title, unit string, redThreshold float64, description string, t t
 		steps = append(steps, threshold{"red", &redThreshold})
 	}
 	p := panel{Type: "stat", Title: title, Description: description, Targets: []target{t}}
-	p.FieldConfig.Defaults = fieldDefaults{Unit: unit, Color: &colour{"thresholds"}, Thresholds: &thresholds{"absolute", steps}}
+	p.FieldConfig.Defaults = fieldDefaults{
+		Unit:       unit,
+		Color:      &colour{"thresholds"},
+		Thresholds: &thresholds{Mode: "absolute", Steps: steps},
+	}
 	if unit == "short" {
 		p.FieldConfig.Defaults.Decimals = new(int) // no decimals, because increase() extrapolates to fractions
 	}
 	p.Options = map[string]any{
-		"colorMode": "value", "graphMode": "area", "justifyMode": "auto", "textMode": "value", "wideLayout": true, "orientation": "auto",
-		"showPercentChange": false, "percentChangeColorMode": "standard", "reduceOptions": reduceToLast,
+		"colorMode":              "value",
+		"graphMode":              "area",
+		"justifyMode":            "auto",
+		"textMode":               "value",
+		"wideLayout":             true,
+		"orientation":            "auto",
+		"showPercentChange":      false,
+		"percentChangeColorMode": "standard",
+		"reduceOptions":          reduceToLast,
 	}
 	return p
 }
@@ -180,7 +191,12 @@ func linePanel(title, unit, description string, targets ...target) panel {
 }
 
 func stacked(p panel) panel {
-	p.FieldConfig.Defaults.Custom = map[string]any{"fillOpacity": 60, "lineWidth": 0, "showPoints": "never", "stacking": map[string]any{"mode": "normal", "group": "A"}}
+	p.FieldConfig.Defaults.Custom = map[string]any{
+		"fillOpacity": 60,
+		"lineWidth":   0,
+		"showPoints":  "never",
+		"stacking":    map[string]any{"mode": "normal", "group": "A"},
+	}
 	return p
 }
 
@@ -189,8 +205,17 @@ func barPanel(title, unit, description string, t target) panel {
 	p := panel{Type: "bargauge", Title: title, Description: description, Targets: []target{t}}
 	p.FieldConfig.Defaults = fieldDefaults{Unit: unit, Color: &colour{"continuous-blues"}}
 	p.Options = map[string]any{
-		"displayMode": "gradient", "valueMode": "color", "namePlacement": "left", "showUnfilled": true, "orientation": "horizontal", "sizing": "auto",
-		"minVizWidth": 8, "minVizHeight": 8, "maxVizHeight": 300, "legend": legendOptions(false), "reduceOptions": reduceToLast,
+		"displayMode":   "gradient",
+		"valueMode":     "color",
+		"namePlacement": "left",
+		"showUnfilled":  true,
+		"orientation":   "horizontal",
+		"sizing":        "auto",
+		"minVizWidth":   8,
+		"minVizHeight":  8,
+		"maxVizHeight":  300,
+		"legend":        legendOptions(false),
+		"reduceOptions": reduceToLast,
 	}
 	return p
 }
@@ -235,28 +260,56 @@ func (q *queries) holdingPanels() []panel {
 }
 
 func (q *queries) dashboard() dashboard {
-	const perSecond, seconds, count = "cps", "s", "short"
-	const sent, failed = "messaging_client_sent_messages_total", `error_type!=""`
-	const consumed, counts, postponed = "messaging_client_consumed_messages_total", `ladder_postponed=""`, `ladder_postponed="true"`
+	const (
+		// Grafana's limits.
+		gridWidth    = 24
+		maxUIDLength = 40
+
+		// Grafana's units.
+		perSecond = "cps"
+		seconds   = "s"
+		count     = "short"
+
+		// Metrics.
+		sent     = "messaging_client_sent_messages_total"
+		consumed = "messaging_client_consumed_messages_total"
+
+		// Label matchers.
+		failed    = `error_type!=""`
+		counts    = `ladder_postponed=""`
+		postponed = `ladder_postponed="true"`
+	)
 	byQueue := func(legend string, labels ...string) target {
 		return newTarget("{{messaging_destination_name}}: "+legend, "sum by (messaging_destination_name) (rate(%s[$__rate_interval]))", q.programMetric(consumed, labels...))
 	}
 	d := dashboard{
-		Title: q.ladder.String(), Description: "Delayed messages in RabbitMQ. Written by the command ladder dashboard.", Tags: []string{"ladder", "rabbitmq"},
-		Editable: true, GraphTooltip: 1, SchemaVersion: 39, Refresh: "30s", Time: timeRange{"now-1h", "now"},
-		Templating:  map[string][]templateVariable{"list": {{Name: "datasource", Label: "Prometheus", Type: "datasource", Query: "prometheus"}}},
+		Title:         q.ladder.String(),
+		Description:   "Delayed messages in RabbitMQ. Written by the command ladder dashboard.",
+		Tags:          []string{"ladder", "rabbitmq"},
+		Editable:      true,
+		GraphTooltip:  1,
+		SchemaVersion: 39,
+		Refresh:       "30s",
+		Time:          timeRange{"now-1h", "now"},
+		Templating: map[string][]templateVariable{
+			"list": {{Name: "datasource", Label: "Prometheus", Type: "datasource", Query: "prometheus"}},
+		},
 		Annotations: map[string][]templateVariable{"list": {}},
 	}
 	if q.vhost != "/" {
 		d.Title += " in " + q.vhost
 	}
-	d.UID = fmt.Sprintf("ladder-%x", sha256.Sum256(fmt.Append(nil, q.ladder, "\n", q.vhost, "\n", q.selector, "\n", q.programSelector)))[:40]
-	y, id := 0, 0
+	identity := fmt.Append(nil, q.ladder, "\n", q.vhost, "\n", q.selector, "\n", q.programSelector)
+	d.UID = fmt.Sprintf("ladder-%x", sha256.Sum256(identity))[:maxUIDLength]
+	y := 0
+	id := 0
 	row := func(height int, panels ...panel) {
 		for i, p := range panels {
 			id++
-			p.ID, p.Datasource = id, prometheusDatasource
-			left, right := 24*i/len(panels), 24*(i+1)/len(panels)
+			p.ID = id
+			p.Datasource = prometheusDatasource
+			left := gridWidth * i / len(panels)
+			right := gridWidth * (i + 1) / len(panels)
 			p.GridPos = gridPos{H: height, W: right - left, X: left, Y: y}
 			for n := range p.Targets {
 				p.Targets[n].RefID = string(rune('A' + n))
@@ -324,8 +377,10 @@ func (q *queries) dashboard() dashboard {
 		letters := func(what, strategy string) string {
 			return q.brokerMetric("rabbitmq_global_messages_dead_lettered_"+what+"_total", `queue_type="rabbit_quorum_queue"`, "dead_letter_strategy"+strategy)
 		}
+		pending := q.pendingDeadLetters(func(series string) string { return series })
 		deadLetters := q.withLevelNames(linePanel("Due, but not yet in the next queue", count,
-			"By level. A busy level always has some. A level that has 32 or more for minutes stands still: run `ladder inspect` to see why.", byLevel("max", "queue", q.pendingDeadLetters(func(series string) string { return series }))))
+			"By level. A busy level always has some. A level that has 32 or more for minutes stands still: run `ladder inspect` to see why.",
+			byLevel("max", "queue", pending)))
 		row(8, deadLetters,
 			linePanel("Passed on between queues", perSecond, "Dead letters of all quorum queues of the broker. Unconfirmed ones can be lost when a node stops.",
 				newTarget("confirmed", "sum(rate(%s[$__rate_interval]))", letters("confirmed", `="at_least_once"`)),

@@ -49,7 +49,12 @@ func (c *definitionsCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 		return err
 	}
 	text, err := ops.Definitions(l, ops.DefinitionsConfig{
-		VHost: c.VHost, Parking: c.Parking, Holding: c.Holding, Consumers: c.Consumer.objects(), Entries: true, Isolated: c.Isolate,
+		VHost:     c.VHost,
+		Parking:   c.Parking,
+		Holding:   c.Holding,
+		Consumers: c.Consumer.objects(),
+		Entries:   true,
+		Isolated:  c.Isolate,
 		Exchanges: exchanges,
 	})
 	if err != nil {
@@ -62,7 +67,9 @@ func (c *definitionsCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 // completeExport reads the definitions file that --complete names, adds the internal exchanges that
 // RabbitMQ omits from exports, and prints the result.
 func (c *definitionsCommand) completeExport(ctx context.Context, stdio streams) error {
-	if c.Holding || c.Isolate || c.Parking || len(c.Consumer) > 0 || len(c.Exchange) > 0 || c.VHost != "/" {
+	hasSwitches := c.Holding || c.Isolate || c.Parking
+	hasNames := len(c.Consumer) > 0 || len(c.Exchange) > 0 || c.VHost != "/"
+	if hasSwitches || hasNames {
 		return fmt.Errorf("%w: --complete takes everything from the export: leave out the command's other flags", errUsage)
 	}
 	// Collect garbage more often. With the default setting, garbage could take as much memory as

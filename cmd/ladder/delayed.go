@@ -72,8 +72,11 @@ func (c *scanFlags) scan(
 	if err := prompt.ask(ctx, flags, stdio); err != nil {
 		return err
 	}
-	o = o.With(flags.intent(selection.describeForJournal(rate.appendRate()...), c.Note)).Rate(optional.OrZero(c.Rate))
-	if err = run(o, ops.ScanConfig{DropUserIDs: c.DropUserIDs}); len(c.Queue) > 0 && (err == nil || errors.Is(err, errFindings)) {
+	description := selection.describeForJournal(rate.appendRate()...)
+	o = o.With(flags.intent(description, c.Note)).Rate(optional.OrZero(c.Rate))
+	err = run(o, ops.ScanConfig{DropUserIDs: c.DropUserIDs})
+	scanned := err == nil || errors.Is(err, errFindings)
+	if len(c.Queue) > 0 && scanned {
 		printNotice(stdio.err, describeUnreachedBacklog(ctx, o, c.Queue[0]))
 	}
 	return withMissingLadderHint(l, err)
@@ -134,11 +137,15 @@ func (c *delayedScanCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 		return printDelayed(out, flags, list, "No waiting message matches.")
 	}
 	if !c.isSet() && !c.All && !flags.wantsCSV() {
-		limit, write = math.MaxInt, func(out io.Writer, list iter.Seq[ops.Delayed]) error { return printDelayedGroups(out, flags, list) }
+		limit = math.MaxInt
+		write = func(out io.Writer, list iter.Seq[ops.Delayed]) error {
+			return printDelayedGroups(out, flags, list)
+		}
 	}
 	var result ops.Result
 	found := 0
-	err = c.scan(ctx, flags, stdio, selection, confirmPrompt{action: "Look for the waiting messages", answer: "scan"}, func(o *ops.Operator, config ops.ScanConfig) error {
+	prompt := confirmPrompt{action: "Look for the waiting messages", answer: "scan"}
+	err = c.scan(ctx, flags, stdio, selection, prompt, func(o *ops.Operator, config ops.ScanConfig) error {
 		return printSpooled(stdio.out, write, func(yield func(ops.Delayed) bool) (err error) {
 			defer showScanProgress(stdio.err, &config)()
 			result, err = o.ScanDelayed(ctx, config, func(m ops.Delayed) {

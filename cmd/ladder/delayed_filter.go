@@ -49,7 +49,13 @@ type nameCondition struct {
 type period struct{ since, until time.Time }
 
 func (p period) contains(t time.Time) bool {
-	return p == period{} || !t.IsZero() && !t.Before(p.since) && (p.until.IsZero() || t.Before(p.until))
+	if p == (period{}) {
+		return true
+	}
+	if t.IsZero() || t.Before(p.since) {
+		return false
+	}
+	return p.until.IsZero() || t.Before(p.until)
 }
 
 func (p period) describe(what string) string {
@@ -66,11 +72,20 @@ func (s *delayedSelection) filter() (*delayedFilter, error) {
 		return strings.Join(values, "")
 	}
 	name := func(kind string, values []string) nameCondition {
-		return nameCondition{kind, only(kind, values), map[string]bool{}}
+		return nameCondition{kind: kind, want: only(kind, values), seen: map[string]bool{}}
 	}
-	f := &delayedFilter{filter: common, names: [3]nameCondition{name("destination", s.Destination), name("exchange", s.Exchange), name("queue", s.Queue)}}
-	sentSince, sentUntil := only("sent-since", s.SentSince), only("sent-until", s.SentUntil)
-	dueSince, dueUntil := only("due-since", s.DueSince), only("due-until", s.DueUntil)
+	f := &delayedFilter{
+		filter: common,
+		names: [3]nameCondition{
+			name("destination", s.Destination),
+			name("exchange", s.Exchange),
+			name("queue", s.Queue),
+		},
+	}
+	sentSince := only("sent-since", s.SentSince)
+	sentUntil := only("sent-until", s.SentUntil)
+	dueSince := only("due-since", s.DueSince)
+	dueUntil := only("due-until", s.DueUntil)
 	if err != nil {
 		return nil, err
 	}
@@ -88,16 +103,28 @@ func (f *delayedFilter) matches(m ops.Delayed) bool {
 	matches := true
 	for i, name := range [3]string{m.Destination, m.ToExchange, m.Queue} {
 		c := f.names[i]
-		if name != "" && (name == c.want || len(c.seen) < maxDelayedGroups) {
+		mayRemember := name == c.want || len(c.seen) < maxDelayedGroups
+		if name != "" && mayRemember {
 			c.seen[name] = true
 		}
-		matches = matches && (c.want == "" || c.want == name)
+		if c.want != "" && c.want != name {
+			matches = false
+		}
 	}
-	if matches && (m.Sent.IsZero() && f.sent != period{} || m.NotBefore.IsZero() && f.due != period{}) {
+	if !matches {
+		return false
+	}
+	lacksSentTime := m.Sent.IsZero() && f.sent != period{}
+	lacksDueTime := m.NotBefore.IsZero() && f.due != period{}
+	if lacksSentTime || lacksDueTime {
 		f.timeless = true
 	}
-	return matches && f.sent.contains(m.Sent) && f.due.contains(m.NotBefore) &&
-		f.filter.matches(m.MessageID, func(condition ops.Filter) (bool, error) { return condition.CheckDelayed(m) })
+	if !f.sent.contains(m.Sent) || !f.due.contains(m.NotBefore) {
+		return false
+	}
+	return f.filter.matches(m.MessageID, func(condition ops.Filter) (bool, error) {
+		return condition.CheckDelayed(m)
+	})
 }
 
 // reportMisses says why the filter may have selected fewer messages than the user expects.
@@ -107,7 +134,8 @@ func (f *delayedFilter) reportMisses(out io.Writer, err error) {
 	}
 	for _, c := range f.names {
 		if err == nil && c.want != "" && !c.seen[c.want] {
-			printNotice(out, fmt.Sprintf("no message was found for %s %q.%s", c.kind, c.want, suggestNames(c.want, "There are messages for", sortedKeys(c.seen))))
+			suggestion := suggestNames(c.want, "There are messages for", sortedKeys(c.seen))
+			printNotice(out, fmt.Sprintf("no message was found for %s %q.%s", c.kind, c.want, suggestion))
 		}
 	}
 }

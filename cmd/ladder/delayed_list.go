@@ -25,7 +25,13 @@ func printDelayed(out io.Writer, flags *ladderFlags, list iter.Seq[ops.Delayed],
 		return sheet.WriteAll(sheet.Delayed(unescaped(out), time.Local), list)
 	}
 	columns := []column{
-		messageColumn, {title: "destination", minWidth: 24}, {title: "due"}, {title: "sent", minor: 2}, nameColumn("queue", 3), countColumn("next attempt", 4), bodyColumn,
+		messageColumn,
+		{title: "destination", minWidth: 24},
+		{title: "due"},
+		{title: "sent", minor: 2},
+		nameColumn("queue", 3),
+		countColumn("next attempt", 4),
+		bodyColumn,
 	}
 	return writeTable(out, list, emptyText, columns, func(m ops.Delayed) []any {
 		if m.ToExchange != "" {
@@ -43,7 +49,11 @@ type delayedJSON struct {
 }
 
 func newDelayedJSON(m ops.Delayed) delayedJSON {
-	return delayedJSON{m, tables.ForJSON(m.Message.Headers), newBodyJSON(m.Message.ContentType, m.Message.ContentEncoding, m.Message.Body)}
+	return delayedJSON{
+		Delayed:  m,
+		Headers:  tables.ForJSON(m.Message.Headers),
+		bodyJSON: newBodyJSON(m.Message.ContentType, m.Message.ContentEncoding, m.Message.Body),
+	}
 }
 
 // A delayedTarget names where messages are going. One field is set, or none for "all others".
@@ -85,21 +95,32 @@ func printDelayedGroups(out io.Writer, flags *ladderFlags, list iter.Seq[ops.Del
 			target = delayedTarget{}
 		}
 		g := groups[target]
-		if !m.NotBefore.IsZero() && (g.FirstDue.IsZero() || m.NotBefore.Before(g.FirstDue)) {
+		g.delayedTarget = target
+		g.Messages++
+		isEarliest := g.FirstDue.IsZero() || m.NotBefore.Before(g.FirstDue)
+		if !m.NotBefore.IsZero() && isEarliest {
 			g.FirstDue = m.NotBefore
 		}
 		if m.NotBefore.After(g.LastDue) {
 			g.LastDue = m.NotBefore
 		}
-		groups[target] = delayedGroup{target, g.Messages + 1, g.FirstDue, g.LastDue}
+		groups[target] = g
 	}
 	sorted := slices.SortedFunc(maps.Values(groups), func(a, b delayedGroup) int {
-		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.String(), b.String()))
+		return cmp.Or(
+			cmp.Compare(b.Messages, a.Messages),
+			cmp.Compare(a.String(), b.String()),
+		)
 	})
 	if flags.wantsJSON() {
 		return writeJSON(out, append([]delayedGroup{}, sorted...))
 	}
-	columns := []column{{title: "destination", minWidth: 24}, countColumn("messages", 0), {title: "first due"}, {title: "last due"}}
+	columns := []column{
+		{title: "destination", minWidth: 24},
+		countColumn("messages", 0),
+		{title: "first due"},
+		{title: "last due"},
+	}
 	return writeTable(out, slices.Values(sorted), "No message waits in the levels.", columns, func(g delayedGroup) []any {
 		return []any{g.String(), g.Messages, timeIfKnown(g.FirstDue), timeIfKnown(g.LastDue)}
 	})

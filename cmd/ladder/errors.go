@@ -41,7 +41,10 @@ func exitCode(err error) int {
 		return exitOK
 	case errors.Is(err, errFindings) || errors.As(err, &notEmpty) || errors.Is(err, ops.ErrOtherConsumers):
 		return exitFindings
-	case errors.Is(err, errUsage) || errors.Is(err, ladder.ErrInvalidConfig) || errors.Is(err, ladder.ErrInvalidDestination) || errors.Is(err, ladder.ErrDelayTooLong) ||
+	case errors.Is(err, errUsage),
+		errors.Is(err, ladder.ErrInvalidConfig),
+		errors.Is(err, ladder.ErrInvalidDestination),
+		errors.Is(err, ladder.ErrDelayTooLong),
 		errors.Is(err, ops.ErrNoJournal):
 		return exitUsage
 	case errors.Is(err, ladder.ErrNotConnected) || errors.Is(err, errDatabaseUnreachable) || isTimeout(err):
@@ -100,9 +103,12 @@ func (f *ladderFlags) describeTimeout(err error) string {
 // withMissingLadderHint adds the likely cause to an error about a missing queue or exchange.
 func withMissingLadderHint(l *ladder.Ladder, err error) error {
 	const hint = "does not exist or is incomplete: check --name, --unit and --levels"
+	if !errors.Is(err, ladder.ErrTopologyMissing) {
+		return err
+	}
 	// An error about a user's exchange or its entry objects already names the cause.
-	if !errors.Is(err, ladder.ErrTopologyMissing) || errors.Is(err, suggest.ErrUsersExchange) || strings.Contains(err.Error(), entry.ExchangeInfix) ||
-		strings.Contains(err.Error(), hint) {
+	namesCause := errors.Is(err, suggest.ErrUsersExchange) || strings.Contains(err.Error(), entry.ExchangeInfix)
+	if namesCause || strings.Contains(err.Error(), hint) {
 		return err
 	}
 	return fmt.Errorf("%s %s: %w", l, hint, err)
@@ -138,7 +144,10 @@ func redactPasswords(text string, isParseError bool) string {
 
 // shortenLongLines drops the middle of very long lines, such as errors that quote a huge argument.
 func shortenLongLines(text string) string {
-	const maxLength, edgeLength = 2000, 300
+	const (
+		maxLength  = 2000
+		edgeLength = 300
+	)
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {
 		if len(line) > maxLength {

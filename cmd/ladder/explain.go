@@ -57,17 +57,30 @@ func planPath(l *ladder.Ladder, delay, slack time.Duration, destination string) 
 	if err != nil {
 		return delayPath{}, err
 	}
-	route, err := l.Route(time.Duration(units)*l.Config().Unit, destination)
+	total := time.Duration(units) * l.Config().Unit
+	route, err := l.Route(total, destination)
 	if err != nil {
 		return delayPath{}, err
 	}
 	w := delayPath{
-		Ladder: l.String(), Asked: delay, Waits: time.Duration(units) * l.Config().Unit, Units: units, Hops: route.Hops(), Horizon: l.Horizon(),
-		Exchange: route.Exchange, Key: route.Key,
+		Ladder:   l.String(),
+		Asked:    delay,
+		Waits:    total,
+		Units:    units,
+		Hops:     route.Hops(),
+		Horizon:  l.Horizon(),
+		Exchange: route.Exchange,
+		Key:      route.Key,
 	}
 	var from time.Duration
 	for k, wait := range l.Waits(units) {
-		w.Steps = append(w.Steps, hop{Level: k, Queue: l.Level(k), Wait: wait, From: from, Until: from + wait})
+		w.Steps = append(w.Steps, hop{
+			Level: k,
+			Queue: l.Level(k),
+			Wait:  wait,
+			From:  from,
+			Until: from + wait,
+		})
 		from += wait
 	}
 	return w, nil
@@ -115,7 +128,8 @@ func parseSlack(text string, delay time.Duration) (time.Duration, error) {
 	}
 	if percent, ok := strings.CutSuffix(text, "%"); ok {
 		fraction, err := strconv.ParseFloat(percent, 64)
-		if err != nil || !(fraction >= 0 && fraction <= 100) { // the negation also rejects NaN
+		inRange := fraction >= 0 && fraction <= 100 // false for NaN
+		if err != nil || !inRange {
 			return 0, fmt.Errorf("%w: --slack %s: must be from 0%% to 100%%, or a duration such as 5m", errUsage, text)
 		}
 		return time.Duration(float64(delay) * fraction / 100), nil
@@ -128,10 +142,18 @@ func parseSlack(text string, delay time.Duration) (time.Duration, error) {
 }
 
 func printDelayPath(out io.Writer, w, exact delayPath, slack time.Duration) error {
-	printProse(out, fmt.Sprintf("%s on %s (up to %s): waits %s, %s", formatDuration(w.Asked), w.Ladder, formatDuration(w.Horizon), formatDuration(w.Waits), pluralize(w.Hops, "hop")))
+	asked := fmt.Sprintf("%s on %s (up to %s)", formatDuration(w.Asked), w.Ladder, formatDuration(w.Horizon))
+	hops := pluralize(w.Hops, "hop")
+	printProse(out, fmt.Sprintf("%s: waits %s, %s", asked, formatDuration(w.Waits), hops))
 	fmt.Fprintln(out)
 	if len(w.Steps) > 0 {
-		t := newTable(out, "  ", column{title: "level"}, column{title: "waits"}, column{title: "from", minor: 2}, column{title: "until"}, nameColumn("queue", 1))
+		t := newTable(out, "  ",
+			column{title: "level"},
+			column{title: "waits"},
+			column{title: "from", minor: 2},
+			column{title: "until"},
+			nameColumn("queue", 1),
+		)
 		for _, s := range w.Steps {
 			t.row(fmt.Sprintf("%02d", s.Level), formatDuration(s.Wait), formatDuration(s.From), formatDuration(s.Until), s.Queue)
 		}
@@ -143,7 +165,10 @@ func printDelayPath(out io.Writer, w, exact delayPath, slack time.Duration) erro
 	printWrapped(out, "  ", "    ", cell{text: "entry exchange  " + w.Exchange})
 	printWrapped(out, "  ", "    ", cell{text: "routing key     " + w.Key})
 	if slack > 0 {
-		printWrapped(out, "  ", "    ", cell{text: fmt.Sprintf("slack           up to %s more: %s instead of %s, for %s more", formatDuration(slack), pluralize(w.Hops, "hop"), pluralize(exact.Hops, "hop"), formatDuration(w.Waits-exact.Waits))})
+		exactHops := pluralize(exact.Hops, "hop")
+		extraWait := formatDuration(w.Waits - exact.Waits)
+		effect := fmt.Sprintf("up to %s more: %s instead of %s, for %s more", formatDuration(slack), hops, exactHops, extraWait)
+		printWrapped(out, "  ", "    ", cell{text: "slack           " + effect})
 	}
 	return nil
 }
@@ -152,8 +177,14 @@ func printDelayPath(out io.Writer, w, exact delayPath, slack time.Duration) erro
 // message's path through the boxes.
 func drawDelayPath(out io.Writer, l *ladder.Ladder, w delayPath) error {
 	const (
-		boxWidth, boxHeight, gap = 150, 34, 10
-		left, top                = 20, 60
+		boxWidth  = 150
+		boxHeight = 34
+		gap       = 10
+		left      = 20
+		top       = 60
+		baseline  = 22 // of the text, from the top of its box
+		bulge     = 50 // from the boxes to the control points of a curve
+		noteGap   = 70 // from a box to its note
 	)
 	waits := map[int]bool{}
 	for _, s := range w.Steps {
@@ -176,7 +207,8 @@ func drawDelayPath(out io.Writer, l *ladder.Ladder, w delayPath) error {
 	last := -1
 	for row := range levels + 1 {
 		k := levels - 1 - row
-		name, note := "delivery", formatDuration(w.Waits)
+		name := "delivery"
+		note := formatDuration(w.Waits)
 		fill, stroke := "#1b6ca8", "#1b6ca8"
 		if k >= 0 {
 			name = fmt.Sprintf("level %02d: %s", k, formatDuration(l.Config().Unit<<k))
@@ -196,16 +228,18 @@ func drawDelayPath(out io.Writer, l *ladder.Ladder, w delayPath) error {
 		} else {
 			b.WriteString(`<g fill="#777">`)
 		}
-		text(left+boxWidth/2, y(row)+22, "middle", "normal", name)
+		text(left+boxWidth/2, y(row)+baseline, "middle", "normal", name)
 		b.WriteString("</g>\n")
 		if !on {
 			continue
 		}
-		text(left+boxWidth+70, y(row)+22, "start", "normal", note)
+		text(left+boxWidth+noteGap, y(row)+baseline, "start", "normal", note)
 		if last >= 0 {
 			x := left + boxWidth
+			startY := y(last) + boxHeight/2
+			endY := y(row) + boxHeight/2
 			fmt.Fprintf(&b, `<path d="M%d %d C%d %d %d %d %d %d" fill="none" stroke="#1b6ca8" stroke-width="2"/>`+"\n",
-				x, y(last)+boxHeight/2, x+50, y(last)+boxHeight/2, x+50, y(row)+boxHeight/2, x+2, y(row)+boxHeight/2)
+				x, startY, x+bulge, startY, x+bulge, endY, x+2, endY)
 		}
 		last = row
 	}

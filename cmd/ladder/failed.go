@@ -47,7 +47,9 @@ func (c *failedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	}
 	truncated := false
 	err := queueList[*ladder.Delivery]{
-		listFlags: c.listFlags, isFiltered: c.isSet(), matches: filter.matchesFailed,
+		listFlags:  c.listFlags,
+		isFiltered: c.isSet(),
+		matches:    filter.matchesFailed,
 		scan: func(o *ops.Operator, f func(*ladder.Delivery) bool) (ops.Scan, error) {
 			seen, err := o.ScanFailed(ctx, *c.Queue, f)
 			return seen, flags.explainMissingQueue(ctx, o, err, *c.Queue)
@@ -111,7 +113,9 @@ func (c *failedReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 	tooOld := false
 	result, err := o.ReplayFailed(ctx, c.Queue, func(d *ladder.Delivery) bool {
 		selected := filter.matchesFailed(d)
-		tooOld = tooOld || selected && d.Failure != nil && strings.HasPrefix(d.Failure.Reason, ladder.ErrTooOld.Error())
+		if selected && d.Failure != nil {
+			tooOld = tooOld || strings.HasPrefix(d.Failure.Reason, ladder.ErrTooOld.Error())
+		}
 		return selected
 	})
 	if errors.Is(err, ops.ErrDeliveryLimit) && !c.isSet() {
@@ -128,12 +132,16 @@ func (c *failedReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 func (c *failedReplayCommand) configureReplay(o *ops.Operator, flags *ladderFlags, stdio streams, selection filter) (_ *ops.Operator, verb string) {
 	var details []string
 	if c.To != nil {
-		o, details = o.To(*c.To), append(details, fmt.Sprintf("to queue %q", *c.To))
+		o = o.To(*c.To)
+		details = append(details, fmt.Sprintf("to queue %q", *c.To))
 	}
 	if c.Incomplete {
-		o, details = o.Incomplete(), append(details, "also with unreadable headers")
+		o = o.Incomplete()
+		details = append(details, "also with unreadable headers")
 	}
-	return c.apply(o.With(flags.intent(selection.describeForJournal("all messages", c.appendRate(details...)...), c.Note)), stdio)
+	description := selection.describeForJournal("all messages", c.appendRate(details...)...)
+	o = o.With(flags.intent(description, c.Note))
+	return c.apply(o, stdio)
 }
 
 // replayWithNewBody replays one failed message, and replaces its body with the file of --body.
@@ -152,7 +160,9 @@ func (c *failedReplayCommand) replayWithNewBody(ctx context.Context, flags *ladd
 	defer o.Close()
 	o, verb := c.configureReplay(o, flags, stdio, selection)
 	result, err := o.CorrectFailed(ctx, c.Queue, selection.matchesFailed, body)
-	if err == nil && result.Done == 0 && len(result.Errors) == 0 && !result.Shared && selection.unsearchable.count == 0 {
+	noErrors := err == nil && len(result.Errors) == 0
+	searchedAll := !result.Shared && selection.unsearchable.count == 0
+	if noErrors && searchedAll && result.Done == 0 {
 		fmt.Fprintf(stdio.err, "ladder: nothing was corrected: no matching failed message of %s has the identifier %q\n", c.Queue, c.MessageID[0])
 		return errors.Join(errFindings, errReported)
 	}

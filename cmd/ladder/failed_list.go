@@ -27,27 +27,39 @@ func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 		emptyText = "No failed message matches."
 	}
 	columns := []column{
-		messageColumn, nameColumn("destination", 3), countColumn("attempts", 2), nameColumn("failed in", 5),
+		messageColumn,
+		nameColumn("destination", 3),
+		countColumn("attempts", 2),
+		nameColumn("failed in", 5),
 		{title: "last"},
-		countColumn("bytes", 4), errorColumn, bodyColumn,
+		countColumn("bytes", 4),
+		errorColumn,
+		bodyColumn,
 	}
 	err = writeTable(out, list, emptyText, columns, func(d *ladder.Delivery) []any {
-		queue, last, reason := "?", time.Time{}, cell{text: "?"}
+		queue := "?"
+		var last time.Time
+		reason := cell{text: "?"}
 		if f := d.Failure; f != nil {
-			queue, last = f.Queue, f.Last
-			reason = withKey(f.Key, f.HasKey, cell{text: strconv.Quote(excerpt(f.Reason)), short: collapseSpace(f.Reason)})
+			queue = f.Queue
+			last = f.Last
+			reason = cell{text: strconv.Quote(excerpt(f.Reason)), short: collapseSpace(f.Reason)}
+			reason = withKey(f.Key, f.HasKey, reason)
 			truncated = truncated || screenOf(out).isTerminal() || excerpt(f.Reason) != f.Reason
 		}
-		destination, origin := d.Destination, sheet.OriginOf(d)
-		if origin.Exchange != "" {
+		destination := d.Destination
+		if origin := sheet.OriginOf(d); origin.Exchange != "" {
 			destination += " from " + origin.Exchange
 		}
 		if death, died := cause.LastDeath(d); died {
-			if last = death.Time; d.Failure == nil {
-				queue, reason.text = death.Queue, death.Reason
+			last = death.Time
+			if d.Failure == nil {
+				queue = death.Queue
+				reason.text = death.Reason
 			}
 		}
-		return []any{d.MessageId, destination, d.Attempt, queue, timeIfKnown(last), len(d.Body), reason, bodyPreview(d.ContentType, d.ContentEncoding, d.Body)}
+		body := bodyPreview(d.ContentType, d.ContentEncoding, d.Body)
+		return []any{d.MessageId, destination, d.Attempt, queue, timeIfKnown(last), len(d.Body), reason, body}
 	})
 	return truncated, err
 }
@@ -68,10 +80,19 @@ type failedJSON struct {
 }
 
 func newFailedJSON(d *ladder.Delivery) failedJSON {
-	s := failedJSON{MessageID: d.MessageId, Destination: d.Destination, Attempts: d.Attempt, Headers: tables.ForJSON(d.Headers), bodyJSON: newBodyJSON(d.ContentType, d.ContentEncoding, d.Body)}
-	s.Origin = sheet.OriginOf(d)
+	s := failedJSON{
+		MessageID:   d.MessageId,
+		Destination: d.Destination,
+		Attempts:    d.Attempt,
+		Headers:     tables.ForJSON(d.Headers),
+		bodyJSON:    newBodyJSON(d.ContentType, d.ContentEncoding, d.Body),
+		Origin:      sheet.OriginOf(d),
+	}
 	if f := d.Failure; f != nil {
-		s.Queue, s.Reason, s.First, s.Last = f.Queue, f.Reason, jsontime.OrZero(f.First), jsontime.OrZero(f.Last)
+		s.Queue = f.Queue
+		s.Reason = f.Reason
+		s.First = jsontime.OrZero(f.First)
+		s.Last = jsontime.OrZero(f.Last)
 		s.Key, s.HasKey = f.Key, f.HasKey
 	}
 	return s

@@ -52,9 +52,10 @@ func (c *failedListCommand) listQueues(ctx context.Context, flags *ladderFlags, 
 	}
 	counts = slices.Compact(counts) // --failed-queues can name a queue that is found anyway
 	rows, err := listFormat[failedCount]{
-		newCSVWriter: failedCountsSheet, emptyText: "No queue has failed messages.",
-		columns: []column{nameColumn("queue", 0), countColumn("failed", 0)},
-		row:     func(q failedCount) []any { return []any{q.Queue, q.Failed} },
+		newCSVWriter: failedCountsSheet,
+		emptyText:    "No queue has failed messages.",
+		columns:      []column{nameColumn("queue", 0), countColumn("failed", 0)},
+		row:          func(q failedCount) []any { return []any{q.Queue, q.Failed} },
 	}.print(stdio.out, flags, slices.Values(counts[:min(len(counts), limit)]))
 	reportOmittedRows(stdio.err, len(counts)-rows, "more queue")
 	for _, what := range slices.Concat(report.Unseen, report.Uncounted) {

@@ -65,7 +65,15 @@ func (f filter) withSearchErrors(result ops.Result) ops.Result {
 
 // check rejects blank flags, and single-value flags that are repeated.
 func (f filterFlags) check() error {
-	for name, values := range map[string][]string{"message-id": f.MessageID, "for-key": f.ForKey, "search": f.Search, "except": f.Except, "since": f.Since, "until": f.Until} {
+	flags := map[string][]string{
+		"message-id": f.MessageID,
+		"for-key":    f.ForKey,
+		"search":     f.Search,
+		"except":     f.Except,
+		"since":      f.Since,
+		"until":      f.Until,
+	}
+	for name, values := range flags {
 		if err := checkFilterFlag(name, values); err != nil {
 			return err
 		}
@@ -94,7 +102,12 @@ func (f filterFlags) filter() (filter, error) {
 	if err != nil {
 		return filter{}, fmt.Errorf("%w: --%w", errUsage, err)
 	}
-	result := filter{map[string]bool{}, map[string]bool{}, []ops.Filter{{Text: only(f.Search), Since: since, Until: until}}, new(unsearchableMessages)}
+	result := filter{
+		ids:          map[string]bool{},
+		matchedIDs:   map[string]bool{},
+		conditions:   []ops.Filter{{Text: only(f.Search), Since: since, Until: until}},
+		unsearchable: new(unsearchableMessages),
+	}
 	if len(f.ForKey) > 0 {
 		key := f.ForKey[0]
 		if unquoted, err := strconv.Unquote(key); err == nil && key[0] == '"' { // as the lists show it
@@ -144,7 +157,9 @@ func (f filter) matches(id string, passes func(ops.Filter) (bool, error)) bool {
 	}
 	if searchErr != nil {
 		f.unsearchable.count++
-		f.unsearchable.firstReason = cmp.Or(f.unsearchable.firstReason, fmt.Sprintf("%q%s", id, strings.TrimPrefix(searchErr.Error(), ops.ErrUnsearchable.Error())))
+		detail := strings.TrimPrefix(searchErr.Error(), ops.ErrUnsearchable.Error())
+		reason := fmt.Sprintf("%q%s", id, detail)
+		f.unsearchable.firstReason = cmp.Or(f.unsearchable.firstReason, reason)
 	}
 	if f.ids[id] { // an unsearchable message counts too, because it has its own warning
 		f.matchedIDs[id] = true

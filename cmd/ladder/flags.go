@@ -72,7 +72,11 @@ type ladderFlags struct {
 
 // copyLadderFlags copies the flags that identify a ladder into f.
 func (f *ladderFlags) copyLadderFlags(of ladderFlags) {
-	f.Format, f.Name, f.Unit, f.Levels, f.QueueType = of.Format, of.Name, of.Unit, of.Levels, of.QueueType
+	f.Format = of.Format
+	f.Name = of.Name
+	f.Unit = of.Unit
+	f.Levels = of.Levels
+	f.QueueType = of.QueueType
 }
 
 // dropInheritedFlags resets the name, unit, levels and queue type that f took from the environment
@@ -116,8 +120,13 @@ func (f *ladderFlags) ladder() (*ladder.Ladder, error) {
 		return nil, fmt.Errorf("%w: --max-holding-delay %s: must not be negative", errUsage, f.MaxHoldingDelay)
 	}
 	return ladder.New(ladder.Config{
-		Format: ladder.Format(f.Format), Name: optional.OrZero(f.Name), Unit: time.Duration(optional.OrZero(f.Unit)), Levels: optional.OrZero(f.Levels),
-		QueueType: ladder.QueueType(optional.OrZero(f.QueueType)), Journal: f.Journal, MaxHoldingDelay: time.Duration(optional.OrZero(f.MaxHoldingDelay)),
+		Format:          ladder.Format(f.Format),
+		Name:            optional.OrZero(f.Name),
+		Unit:            time.Duration(optional.OrZero(f.Unit)),
+		Levels:          optional.OrZero(f.Levels),
+		QueueType:       ladder.QueueType(optional.OrZero(f.QueueType)),
+		Journal:         f.Journal,
+		MaxHoldingDelay: time.Duration(optional.OrZero(f.MaxHoldingDelay)),
 	})
 }
 
@@ -132,7 +141,11 @@ func (f *ladderFlags) operator(change ...func(*ops.Config)) (*ops.Operator, *lad
 		return nil, nil, err
 	}
 	config := ops.Config{
-		Ladder: l, Connection: connection, ManagementURL: f.ManagementURL, ManagementTLS: managementTLS, FailedQueues: f.FailedQueues,
+		Ladder:        l,
+		Connection:    connection,
+		ManagementURL: f.ManagementURL,
+		ManagementTLS: managementTLS,
+		FailedQueues:  f.FailedQueues,
 	}
 	for _, c := range change {
 		c(&config)
@@ -178,10 +191,11 @@ func (f *ladderFlags) vhost() (string, error) {
 		return "", fmt.Errorf("%w: --url is empty", errUsage)
 	}
 	uri, err := amqp.ParseURI(f.URL[0])
+	isMalformed := err != nil || redact.IsList(f.URL[0]) || slices.ContainsFunc(f.URL, redact.Mangled)
 	// A URL with a second @ is ambiguous: the apparent virtual host could be part of the password.
 	// Connecting would reveal that mistake. We don't connect, so require an obvious host name.
-	if err != nil || redact.IsList(f.URL[0]) || slices.ContainsFunc(f.URL, redact.Mangled) ||
-		uri.Vhost != "/" && redact.Ambiguous(f.URL[0]) && !obviousHostPattern.MatchString(f.URL[0]) {
+	vhostMayBePassword := uri.Vhost != "/" && redact.Ambiguous(f.URL[0]) && !obviousHostPattern.MatchString(f.URL[0])
+	if isMalformed || vhostMayBePassword {
 		return "", fmt.Errorf("%w: --url is not an AMQP URL: put commas between URLs, and percent-encode special characters in the password and the virtual host", errUsage)
 	}
 	return uri.Vhost, nil
@@ -202,8 +216,12 @@ func (f *ladderFlags) connection() (*ladder.Connection, *tls.Config, error) {
 		return nil, nil, err
 	}
 	c := &ladder.Connection{
-		URLs: urls, Name: "ladder command", TLS: secure, DialTimeout: f.Timeout, SetupTimeout: f.Timeout,
-		Logger: slog.New(slog.DiscardHandler), // the command prints the error
+		URLs:         urls,
+		Name:         "ladder command",
+		TLS:          secure,
+		DialTimeout:  f.Timeout,
+		SetupTimeout: f.Timeout,
+		Logger:       slog.New(slog.DiscardHandler), // the command prints the error
 	}
 	if f.connectionHook != nil {
 		c = f.connectionHook(c)
@@ -221,7 +239,8 @@ func (f *ladderFlags) brokerLocation() string {
 	var vhost string
 	for _, url := range f.URL {
 		uri, _ := amqp.ParseURI(url)
-		hosts, vhost = append(hosts, net.JoinHostPort(uri.Host, strconv.Itoa(uri.Port))), uri.Vhost
+		hosts = append(hosts, net.JoinHostPort(uri.Host, strconv.Itoa(uri.Port)))
+		vhost = uri.Vhost
 	}
 	return fmt.Sprintf("in virtual host %q of %s", vhost, strings.Join(hosts, ", "))
 }
@@ -300,7 +319,8 @@ func (f *otherLadderFlags) withDefaults(first *ladderFlags) *ladderFlags {
 	other.Levels = cmp.Or(f.Levels, other.Levels)
 	other.QueueType = cmp.Or(f.QueueType, other.QueueType)
 	if len(f.URL) > 0 {
-		other.URL, other.ManagementURL = f.URL, f.ManagementURL
+		other.URL = f.URL
+		other.ManagementURL = f.ManagementURL
 	}
 	other.ManagementURL = cmp.Or(f.ManagementURL, other.ManagementURL)
 	return &other

@@ -22,20 +22,30 @@ type messageGroups struct {
 }
 
 // These limits keep "status" quick. The fullest queues that fit are read.
-const maxGroupedQueues, maxGroupedTotal = 8, 2 * overview.MaxGroupedMessages
+const (
+	maxGroupedQueues = 8
+	maxGroupedTotal  = 2 * overview.MaxGroupedMessages
+)
 
 // readGroups reads failed queues and the parking queue. It skips a queue if reading could harm its
 // messages, or if a replay seems to be running.
 func readGroups(ctx context.Context, o *ops.Operator, r *ops.Report, queues []ops.FailedQueue) *messageGroups {
-	groups := &messageGroups{map[string][]overview.Group{}, r.Taken}
+	groups := &messageGroups{byQueue: map[string][]overview.Group{}, readAt: r.Taken}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	started, budget := 0, int64(maxGroupedTotal)
+	started := 0
+	budget := int64(maxGroupedTotal)
 	for _, q := range queues {
-		if q.Ready == 0 || started == maxGroupedQueues || q.Ready > min(budget, overview.MaxGroupedMessages) || q.Limited || q.Unacknowledged > 0 || slices.Contains(r.Uncounted, q.Queue) {
+		exceedsLimits := started == maxGroupedQueues || q.Ready > min(budget, overview.MaxGroupedMessages)
+		if q.Ready == 0 || exceedsLimits {
 			continue
 		}
-		started, budget = started+1, budget-q.Ready
+		hasOtherReader := q.Unacknowledged > 0
+		if q.Limited || hasOtherReader || slices.Contains(r.Uncounted, q.Queue) {
+			continue
+		}
+		started++
+		budget -= q.Ready
 		wg.Go(func() {
 			scan, _ := overview.ScanGroups(ctx, o, q.Queue) // "failed list" explains an error
 			mu.Lock()
@@ -49,16 +59,25 @@ func readGroups(ctx context.Context, o *ops.Operator, r *ops.Report, queues []op
 
 // parkingQueueOf describes the parking queue for readGroups.
 func parkingQueueOf(r *ops.Report) []ops.FailedQueue {
-	return []ops.FailedQueue{{Queue: r.Parking.Queue, Ready: optional.OrZero(r.Parking.Ready), Unacknowledged: r.Parking.Unacknowledged, Limited: r.Parking.Limited}}
+	return []ops.FailedQueue{{
+		Queue:          r.Parking.Queue,
+		Ready:          optional.OrZero(r.Parking.Ready),
+		Unacknowledged: r.Parking.Unacknowledged,
+		Limited:        r.Parking.Limited,
+	}}
 }
 
 // nonEmptyFailedQueues returns the failed queues with messages, the fullest first. If only is set,
 // it considers only the failed queue of that consumer's queue.
 func nonEmptyFailedQueues(r *ops.Report, only string) []ops.FailedQueue {
+	messages := func(q ops.FailedQueue) int64 { return q.Ready + q.Unacknowledged }
 	all := slices.DeleteFunc(slices.Clone(r.FailedQueues), func(q ops.FailedQueue) bool {
-		return q.Ready+q.Unacknowledged == 0 || only != "" && q.Queue != ladder.FailedQueue(only)
+		isOtherQueue := only != "" && q.Queue != ladder.FailedQueue(only)
+		return messages(q) == 0 || isOtherQueue
 	})
-	slices.SortStableFunc(all, func(a, b ops.FailedQueue) int { return cmp.Compare(b.Ready+b.Unacknowledged, a.Ready+a.Unacknowledged) })
+	slices.SortStableFunc(all, func(a, b ops.FailedQueue) int {
+		return cmp.Compare(messages(b), messages(a))
+	})
 	return all
 }
 
@@ -90,8 +109,14 @@ func printQueueGroups(ctx context.Context, flags *ladderFlags, out io.Writer, o 
 }
 
 func printGroups(out io.Writer, kind string, groups []overview.Group, note func(overview.Group) string) error {
-	columns := []column{{title: "all messages by " + kind, minWidth: reasonColumn.minWidth}, countColumn("messages", 0), {title: "first", minor: 1}, {title: "last", minor: 2}}
+	columns := []column{
+		{title: "all messages by " + kind, minWidth: reasonColumn.minWidth},
+		countColumn("messages", 0),
+		{title: "first", minor: 1},
+		{title: "last", minor: 2},
+	}
 	return printLargest(out, columns, groups, func(g overview.Group) ([]any, []string) {
-		return []any{reasonCell(g.Label), humanize.Number(g.Messages), timeIfKnown(g.First), timeIfKnown(g.Last)}, []string{note(g)}
+		cells := []any{reasonCell(g.Label), humanize.Number(g.Messages), timeIfKnown(g.First), timeIfKnown(g.Last)}
+		return cells, []string{note(g)}
 	})
 }

@@ -56,8 +56,9 @@ func (helpCommand) BeforeReset(parsed *kong.Context) error {
 	switch {
 	case err != nil:
 	case slices.Equal(topic, []string{"settings"}):
+		traced.Model.Help = settingsHelp
 		// Without its commands, kong's help for the program has only the general flags.
-		traced.Model.Help, traced.Model.Children = settingsHelp, nil
+		traced.Model.Children = nil
 		options := helpOptions
 		options.NoAppSummary = true
 		fmt.Fprintln(traced.Stdout, "General flags, environment variables and ladder.json")
@@ -131,8 +132,11 @@ func printUsageError(out io.Writer, parsed *kong.Context, err error) {
 		text = "unknown command " + rest
 	}
 	fmt.Fprintf(out, "ladder: %s\nTry `%s --help`.\n", text, command.FullPath())
+	if len(command.Positional) == 0 {
+		return
+	}
 	looksLikeOutputFlag := func(argument string) bool { return argument != "-o" && strings.HasPrefix(argument, "-o") }
-	if len(command.Positional) > 0 && (strings.HasPrefix(text, "unknown flag ") || slices.ContainsFunc(parsed.Args, looksLikeOutputFlag)) {
+	if strings.HasPrefix(text, "unknown flag ") || slices.ContainsFunc(parsed.Args, looksLikeOutputFlag) {
 		fmt.Fprintln(out, `If an argument begins with "-", give all flags first, and put "--" before it.`)
 	}
 }

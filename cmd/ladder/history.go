@@ -52,21 +52,28 @@ func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 		return err
 	}
 	notes, earlier := lastN(r.History(r.query), r.limit)
-	message, queue := messageColumn, column{title: "queue", minor: 2, minWidth: 14, isPipedOnly: c.Queue != nil}
+	message := messageColumn
+	queue := column{title: "queue", minor: 2, minWidth: 14, isPipedOnly: c.Queue != nil}
 	event := column{title: "what happened", shortTitle: "event", minWidth: 14, isPreview: true}
 	reason := errorColumn
 	if len(request.filters.MessageID) == 1 {
-		message.isPipedOnly, event.minWidth, event.isWhole, reason.isWhole = true, 24, true, true
+		message.isPipedOnly = true
+		event.minWidth = 24
+		event.isWhole = true
+		reason.isWhole = true
 	}
 	rows, err := listFormat[ops.Note]{
-		newCSVWriter: sheet.History, emptyText: request.emptyText("The journal has no notes about messages.", "No note matches."),
-		columns: []column{{title: "time"}, message, queue, countColumn("attempt", 1), event, reason},
+		newCSVWriter: sheet.History,
+		emptyText:    request.emptyText("The journal has no notes about messages.", "No note matches."),
+		columns:      []column{{title: "time"}, message, queue, countColumn("attempt", 1), event, reason},
 		row: func(n ops.Note) []any {
 			attempt := ""
 			if n.Attempt > 0 {
 				attempt = strconv.Itoa(n.Attempt)
 			}
-			return []any{timeCell(n.Time), n.MessageID, n.Queue, attempt, cell{text: describeEvent(n), style: eventStyles[n.Kind]}, withKey(n.Key, n.HasKey, reasonCell(n.Reason))}
+			what := cell{text: describeEvent(n), style: eventStyles[n.Kind]}
+			why := withKey(n.Key, n.HasKey, reasonCell(n.Reason))
+			return []any{timeCell(n.Time), n.MessageID, n.Queue, attempt, what, why}
 		},
 	}.print(stdio.out, flags, notes)
 	if err != nil {

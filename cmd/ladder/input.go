@@ -43,7 +43,8 @@ func readAll(in io.Reader, limit int) ([]byte, error) {
 	for size := 0; size <= limit; next = partSize {
 		part := make([]byte, next)
 		n, err := io.ReadFull(in, part)
-		parts, size = append(parts, part[:n]), size+n
+		parts = append(parts, part[:n])
+		size += n
 		switch {
 		case err == nil || size > limit:
 		case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):

@@ -79,7 +79,8 @@ func printVerdict(out io.Writer, l *ladder.Ladder, r inspection) {
 	printHeadline(out, r.Report)
 	totals := overview.New(r.Report, r.journal, r.stats, "")
 	queues := r.queueProblems(totals)
-	timers, unseen := r.timerProblems(), r.allUnseen()
+	timers := r.timerProblems()
+	unseen := r.allUnseen()
 	// A queue that stands still is more urgent than the warnings, of which there can be hundreds.
 	firstWarning := sort.Search(len(r.Findings), func(i int) bool { return r.Findings[i].Severity != ops.Error })
 	printProblems(out, r.Findings[:firstWarning], nil)
@@ -124,7 +125,13 @@ func printHeadline(out io.Writer, r *ops.Report) {
 
 // printReport prints where the ladder's messages are.
 func printReport(out io.Writer, r *ops.Report) error {
-	err := errors.Join(printBoundQueues(out, r), printLevels(out, r), printEntryQueues(out, r), printWaiting(out, r), printSamples(out, r))
+	err := errors.Join(
+		printBoundQueues(out, r),
+		printLevels(out, r),
+		printEntryQueues(out, r),
+		printWaiting(out, r),
+		printSamples(out, r),
+	)
 	printJournalStream(out, r.Journal)
 	if len(r.Exchanges) > 0 {
 		printFact(out, "exchanges: "+strings.Join(r.Exchanges, ", "))
@@ -142,10 +149,11 @@ func printBoundQueues(out io.Writer, r *ops.Report) error {
 	if len(r.Destinations) == 0 {
 		return nil
 	}
-	failed, byTarget := map[string]int64{}, map[string][]ops.Destination{}
+	failed := map[string]int64{}
 	for _, q := range r.FailedQueues {
 		failed[q.Queue] = q.Ready + q.Unacknowledged
 	}
+	byTarget := map[string][]ops.Destination{}
 	for _, d := range r.Destinations {
 		if d.ToExchange {
 			d.Target = "exchange " + d.Target
@@ -153,8 +161,13 @@ func printBoundQueues(out io.Writer, r *ops.Report) error {
 		byTarget[d.Target] = append(byTarget[d.Target], d)
 	}
 	fmt.Fprintln(out)
-	t := newTable(out, "  ", column{title: "destination", minWidth: 20}, column{title: "bound", minWidth: 24},
-		column{title: "ready", isNumber: true}, column{title: "consumers", isNumber: true}, column{title: "failed", isNumber: true})
+	t := newTable(out, "  ",
+		column{title: "destination", minWidth: 20},
+		column{title: "bound", minWidth: 24},
+		column{title: "ready", isNumber: true},
+		column{title: "consumers", isNumber: true},
+		column{title: "failed", isNumber: true},
+	)
 	for _, target := range slices.Sorted(maps.Keys(byTarget)) {
 		bindings := byTarget[target]
 		if slices.ContainsFunc(bindings, func(d ops.Destination) bool { return d.Isolated }) {
@@ -181,14 +194,22 @@ func joinDestinations(bindings []ops.Destination) string {
 // printLevels prints the levels that may have messages, are missing, or have the wrong TTL.
 func printLevels(out io.Writer, r *ops.Report) error {
 	levels := slices.DeleteFunc(slices.Clone(r.Levels), func(l ops.Level) bool {
-		return l.Exists && l.Ready != nil && *l.Ready+l.Unacknowledged+optional.OrZero(l.DeadLettering) == 0 && (l.TTL == nil || *l.TTL == l.Wait)
+		isEmpty := l.Ready != nil && *l.Ready+l.Unacknowledged+optional.OrZero(l.DeadLettering) == 0
+		hasWrongTTL := l.TTL != nil && *l.TTL != l.Wait
+		return l.Exists && isEmpty && !hasWrongTTL
 	})
 	if len(levels) == 0 || hasFinding(r.Findings, ops.LadderMissing) {
 		return nil
 	}
 	fmt.Fprintln(out)
-	t := newTable(out, "  ", column{title: "level"}, column{title: "waits"}, column{title: "ready", isNumber: true},
-		column{title: "dead-lettering", isNumber: true}, column{title: "oldest", minor: 1}, column{title: "leader", minor: 2, minWidth: 16})
+	t := newTable(out, "  ",
+		column{title: "level"},
+		column{title: "waits"},
+		column{title: "ready", isNumber: true},
+		column{title: "dead-lettering", isNumber: true},
+		column{title: "oldest", minor: 1},
+		column{title: "leader", minor: 2, minWidth: 16},
+	)
 	for _, level := range slices.Backward(levels) {
 		ready := formatWithUnacked(level.Ready, level.Unacknowledged)
 		if !level.Exists {
@@ -210,7 +231,11 @@ func printEntryQueues(out io.Writer, r *ops.Report) error {
 		return nil
 	}
 	fmt.Fprintln(out)
-	t := newTable(out, "  ", column{title: "entry queue of", minWidth: 20}, column{title: "messages", isNumber: true}, column{title: "stuck"})
+	t := newTable(out, "  ",
+		column{title: "entry queue of", minWidth: 20},
+		column{title: "messages", isNumber: true},
+		column{title: "stuck"},
+	)
 	for _, e := range r.Entries {
 		stuck := "-"
 		if e.Since != nil {
@@ -230,13 +255,23 @@ func printEntryQueues(out io.Writer, r *ops.Report) error {
 // printWaiting prints the totals of waiting and parked messages. Before that it lists any holding
 // queues, in which messages wait for their whole delay on RabbitMQ 4.4.
 func printWaiting(out io.Writer, r *ops.Report) error {
-	holding := slices.DeleteFunc(slices.Clone(r.Holding), func(q ops.HoldingQueue) bool { return q.Messages != nil && *q.Messages+optional.OrZero(q.Ready) == 0 })
+	isEmpty := func(q ops.HoldingQueue) bool {
+		return q.Messages != nil && *q.Messages+optional.OrZero(q.Ready) == 0
+	}
+	holding := slices.DeleteFunc(slices.Clone(r.Holding), isEmpty)
 	if len(holding) > 0 {
 		fmt.Fprintln(out)
-		t := newTable(out, "  ", column{title: "holding queue"}, column{title: "messages", isNumber: true}, column{title: "delayed", isNumber: true},
-			column{title: "ready", isNumber: true}, column{title: "dead-lettering", isNumber: true}, column{title: "leader", minor: 1, minWidth: 16})
+		t := newTable(out, "  ",
+			column{title: "holding queue"},
+			column{title: "messages", isNumber: true},
+			column{title: "delayed", isNumber: true},
+			column{title: "ready", isNumber: true},
+			column{title: "dead-lettering", isNumber: true},
+			column{title: "leader", minor: 1, minWidth: 16},
+		)
 		for _, q := range holding {
-			t.row(strings.TrimPrefix(q.Queue, r.Ladder+"."), formatCount(q.Messages), formatCount(q.Delayed), formatCount(q.Ready), formatCount(q.DeadLettering), orUnknown(q.Leader))
+			name := strings.TrimPrefix(q.Queue, r.Ladder+".")
+			t.row(name, formatCount(q.Messages), formatCount(q.Delayed), formatCount(q.Ready), formatCount(q.DeadLettering), orUnknown(q.Leader))
 		}
 		if err := t.Flush(); err != nil {
 			return err

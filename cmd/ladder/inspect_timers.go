@@ -100,9 +100,11 @@ type parkedSchedule struct {
 
 func (s parkedSchedule) problem() ops.Finding {
 	return ops.Finding{
-		Severity: ops.Warning, Code: "schedule-parked", Object: "schedule " + s.Key,
-		Problem: fmt.Sprintf("The runs of schedule %q for %s find no queue, and are parked.", s.Key, s.Destination),
-		Remedy:  "Start a consumer for them. If no program needs the schedule any more, run " + commandline.For("timers end", s.Destination, s.Key) + ".",
+		Severity: ops.Warning,
+		Code:     "schedule-parked",
+		Object:   "schedule " + s.Key,
+		Problem:  fmt.Sprintf("The runs of schedule %q for %s find no queue, and are parked.", s.Key, s.Destination),
+		Remedy:   "Start a consumer for them. If no program needs the schedule any more, run " + commandline.For("timers end", s.Destination, s.Key) + ".",
 	}
 }
 
@@ -118,7 +120,8 @@ func leadsToExchange(destination string) bool {
 // are parked, the database works and the bindings are known.
 func (f *ladderFlags) parkedSchedules(ctx context.Context, r *ops.Report, timers *timersCheck) (all []parkedSchedule) {
 	isBound := func(destination string) bool {
-		return leadsToExchange(destination) || slices.ContainsFunc(r.Destinations, func(d ops.Destination) bool { return d.Destination == destination })
+		matches := func(d ops.Destination) bool { return d.Destination == destination }
+		return leadsToExchange(destination) || slices.ContainsFunc(r.Destinations, matches)
 	}
 	add := func(s parkedSchedule) {
 		if len(all) < maxParkedSchedules && !slices.Contains(all, s) {
@@ -134,7 +137,9 @@ func (f *ladderFlags) parkedSchedules(ctx context.Context, r *ops.Report, timers
 	hasPatterns := slices.ContainsFunc(r.Destinations, func(d ops.Destination) bool {
 		return d.Destination == "" || strings.ContainsAny(d.Destination, "*#")
 	})
-	if optional.OrZero(r.Parking.Ready) == 0 || r.Destinations == nil || hasPatterns || timers == nil || timers.Status == nil {
+	bindingsKnown := r.Destinations != nil && !hasPatterns
+	databaseWorks := timers != nil && timers.Status != nil
+	if optional.OrZero(r.Parking.Ready) == 0 || !bindingsKnown || !databaseWorks {
 		return all
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(f.Timeout, timersCheckTimeout))

@@ -103,7 +103,8 @@ func hasURL(parsed *kong.Context) bool {
 	inEnvironment := func(flag *kong.Flag) bool {
 		return isURL(flag) && slices.ContainsFunc(flag.Envs, func(name string) bool { return os.Getenv(name) != "" })
 	}
-	return slices.ContainsFunc(parsed.Flags(), inEnvironment) || slices.ContainsFunc(parsed.Path, func(p *kong.Path) bool { return isURL(p.Flag) })
+	setsURL := func(p *kong.Path) bool { return isURL(p.Flag) }
+	return slices.ContainsFunc(parsed.Flags(), inEnvironment) || slices.ContainsFunc(parsed.Path, setsURL)
 }
 
 // recordTimersAction records an action in the journal if the action has changed anything. It
@@ -111,7 +112,8 @@ func hasURL(parsed *kong.Context) bool {
 // broker. If recording fails, it prints a warning.
 func (f *ladderFlags) recordTimersAction(ctx context.Context, action timersAction) {
 	namesBroker := f.invocation.hasURL && len(f.URL) > 0
-	if action.count == 0 || !f.Journal && !namesBroker {
+	mayConnect := f.Journal || namesBroker
+	if action.count == 0 || !mayConnect {
 		return
 	}
 	o, _, err := f.operator()

@@ -42,9 +42,13 @@ func (c *isolateCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 		return err
 	}
 	defer o.Close()
-	show, end := func(int) {}, func() {}
+	show := func(int) {}
+	end := func() {}
 	queues, err := o.With(flags.intent("", c.Note)).Isolate(ctx, ops.IsolateConfig{
-		Queues: c.Queues, All: c.All, Force: c.Force, Undo: c.Undo,
+		Queues: c.Queues,
+		All:    c.All,
+		Force:  c.Force,
+		Undo:   c.Undo,
 		Progress: func(done, total int) {
 			if done == 1 && total > 1 {
 				show, end = startProgress(stdio.err, fmt.Sprintf("switching %d queues, done:", total))

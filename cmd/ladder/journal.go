@@ -81,7 +81,12 @@ func (r journalRequest) read(ctx context.Context, flags *ladderFlags, parsed *ko
 		debug.SetGCPercent(25)
 	}
 	j, err := o.JournalReader(since).Read(ctx)
-	view := journalView{Journal: j, query: ops.Query{Queue: optional.OrZero(r.queue), MessageIDs: r.filters.MessageID, Filters: filter.conditions}, limit: limit}
+	query := ops.Query{
+		Queue:      optional.OrZero(r.queue),
+		MessageIDs: r.filters.MessageID,
+		Filters:    filter.conditions,
+	}
+	view := journalView{Journal: j, query: query, limit: limit}
 	if err == nil && r.queue != nil && len(notedQueues(j, ops.Query{Queue: *r.queue})) == 0 {
 		if !since.IsZero() {
 			j = nil // the queue can have earlier notes

@@ -28,7 +28,8 @@ func rowLimit(limit int, flags *ladderFlags, parsed *kong.Context) (int, error) 
 	if limit < 1 {
 		return 0, fmt.Errorf("%w: --most %d: must be at least 1", errUsage, limit)
 	}
-	if flags.wantsCSV() && !slices.ContainsFunc(parsed.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == "most" }) {
+	setsMost := func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == "most" }
+	if flags.wantsCSV() && !slices.ContainsFunc(parsed.Path, setsMost) {
 		return math.MaxInt, nil
 	}
 	return limit, nil
@@ -85,10 +86,13 @@ func (l queueList[T]) runWith(filter filter, flags *ladderFlags, parsed *kong.Co
 	if err := filter.unsearchable.err(); err != nil {
 		printProse(stdio.err, err.Error())
 	}
-	if isTerminal(stdio.out) && !flags.isForProgram() && !l.isFiltered && !seen.Shared && listed > 0 {
+	isForPerson := isTerminal(stdio.out) && !flags.isForProgram()
+	canSummarize := !l.isFiltered && !seen.Shared && listed > 0
+	if isForPerson && canSummarize {
 		return l.summarize(o)
 	}
-	return flags.failIfIncomplete(seen.Shared && listed < limit || filter.unsearchable.count > 0)
+	mayHaveMissedSome := seen.Shared && listed < limit
+	return flags.failIfIncomplete(mayHaveMissedSome || filter.unsearchable.count > 0)
 }
 
 // reportScan says why a list may be incomplete, or else how many messages a search has found.

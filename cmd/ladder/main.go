@@ -96,12 +96,18 @@ func main() {
 func (line *commandLine) run(ctx context.Context, arguments []string, stdio streams) (code int) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stdio.out, stdio.err = escapingWriter{cancelWhenClosed(stdio.out, cancel)}, escapingWriter{cancelWhenClosed(stdio.err, cancel)}
-	files := configCache{map[string][]byte{}, ctx.Done()}
+	stdio.out = escapingWriter{cancelWhenClosed(stdio.out, cancel)}
+	stdio.err = escapingWriter{cancelWhenClosed(stdio.err, cancel)}
+	files := configCache{texts: map[string][]byte{}, done: ctx.Done()}
+	exit := func(code int) { panic(exitPanic(code)) }
 	parser, err := kong.New(
-		line, kong.Name("ladder"), kong.Help(printHelp), kong.ConfigureHelp(helpOptions),
+		line,
+		kong.Name("ladder"),
+		kong.Help(printHelp),
+		kong.ConfigureHelp(helpOptions),
 		kong.Writers(unescaped(stdio.out), unescaped(stdio.err)),
-		kong.Exit(func(code int) { panic(exitPanic(code)) }), kong.Bind(stdio, &line.ladderFlags, files),
+		kong.Exit(exit),
+		kong.Bind(stdio, &line.ladderFlags, files),
 		decimalInts,
 	)
 	if err != nil {
@@ -119,7 +125,7 @@ func (line *commandLine) run(ctx context.Context, arguments []string, stdio stre
 			panic(value)
 		}
 	}()
-	kongplete.Complete(parser, kongplete.WithExitFunc(func(code int) { panic(exitPanic(code)) }))
+	kongplete.Complete(parser, kongplete.WithExitFunc(exit))
 	parsed, err := parser.Parse(arguments)
 	if err == nil {
 		err = errors.Join(line.applyFormatOverride(parsed, files), line.checkOutput(parsed))
@@ -138,7 +144,8 @@ func (line *commandLine) run(ctx context.Context, arguments []string, stdio stre
 	for _, warning := range line.warnings(parsed, files) {
 		fmt.Fprintln(stdio.err, "ladder: warning:", warning)
 	}
-	line.invocation, line.done = newInvocation(parsed, stdio.err), ctx.Done()
+	line.invocation = newInvocation(parsed, stdio.err)
+	line.done = ctx.Done()
 	parsed.BindTo(deadline.PerCall(ctx, line.Timeout), (*context.Context)(nil))
 	err = parsed.Run()
 	if errors.Is(err, errInterrupted) {

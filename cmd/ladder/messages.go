@@ -19,7 +19,8 @@ import (
 )
 
 func isPrintable(body []byte) bool {
-	return utf8.Valid(body) && !bytes.ContainsFunc(body, func(r rune) bool { return !unicode.IsPrint(r) && !unicode.IsSpace(r) })
+	isUnprintable := func(r rune) bool { return !unicode.IsPrint(r) && !unicode.IsSpace(r) }
+	return utf8.Valid(body) && !bytes.ContainsFunc(body, isUnprintable)
 }
 
 type bodyJSON struct {
@@ -156,8 +157,13 @@ func reportResult(stdio streams, flags *ladderFlags, verb string, result ops.Res
 		failures = append(failures, "Another reader held messages of the queue, and they were skipped: run the command again when it has finished.")
 	}
 	if flags.wantsJSON() {
+		doneKey := strings.ReplaceAll(verb, " ", "_")
 		err = cmp.Or(err, writeJSON(stdio.out, map[string]any{
-			strings.ReplaceAll(verb, " ", "_"): result.Done, "kept": result.Kept, "failed": failures, "unseen": result.Unseen, "holding": result.Holding,
+			doneKey:            result.Done,
+			"kept":             result.Kept,
+			"failed":           failures,
+			"unseen":           result.Unseen,
+			"holding":          result.Holding,
 			"dropped_user_ids": result.DroppedUserIDs,
 		}))
 	} else {

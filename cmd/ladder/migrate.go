@@ -144,7 +144,8 @@ func prepareMigration(ctx context.Context, to *ops.Operator, old *ops.Report, fl
 		return err
 	}
 	report.Findings = slices.DeleteFunc(report.Findings, func(f ops.Finding) bool {
-		return f.Code == ops.SharedQueue || f.Code == ops.OtherGeometry && f.Object == "ladder "+old.Ladder
+		isOldLadder := f.Code == ops.OtherGeometry && f.Object == "ladder "+old.Ladder
+		return f.Code == ops.SharedQueue || isOldLadder
 	})
 	if old.Destinations == nil || report.Destinations == nil {
 		report.Unseen = append(report.Unseen, "whether all destinations are bound: this needs the management API")
@@ -249,7 +250,8 @@ func copyPause(ctx context.Context, to *ops.Operator, q ops.ConsumerQueue) error
 // pauses, because an operator may have resumed the queues in the new ladder on purpose.
 func warnOfOldPauses(old, now *ops.Report, stdio streams) {
 	for _, q := range old.Queues {
-		if q.Paused && !slices.ContainsFunc(now.Queues, func(n ops.ConsumerQueue) bool { return n.Paused && n.Queue == q.Queue }) {
+		isPausedToo := func(n ops.ConsumerQueue) bool { return n.Paused && n.Queue == q.Queue }
+		if q.Paused && !slices.ContainsFunc(now.Queues, isPausedToo) {
 			fmt.Fprintf(stdio.err, "%s is paused only in %s. Consumers of %s take its messages.\n", q.Queue, old.Ladder, now.Ladder)
 		}
 	}
@@ -259,14 +261,19 @@ func warnOfOldPauses(old, now *ops.Report, stdio streams) {
 // gets its messages through a buffer queue, and so cannot block other queues. Isolation is
 // optional, so copyIsolation only warns if unknown consumers or missing permissions prevent it.
 func copyIsolation(ctx context.Context, to *ops.Operator, old, now *ops.Report, stdio streams) error {
-	l, pending := to.Ladder(), map[string]bool{}
+	l := to.Ladder()
+	pending := map[string]bool{}
 	for _, d := range old.Destinations {
 		pending[d.Target] = pending[d.Target] || d.Isolated
 	}
 	var queues []string
 	for _, d := range now.Destinations {
 		queue := d.Target
-		if !pending[queue] || d.Isolated || d.ToExchange || d.Destination == l.RetryDestination(queue) || l.EntryQueue(queue) == "" {
+		if !pending[queue] || d.Isolated {
+			continue
+		}
+		canIsolate := !d.ToExchange && d.Destination != l.RetryDestination(queue) && l.EntryQueue(queue) != ""
+		if !canIsolate {
 			continue
 		}
 		pending[queue] = false
@@ -328,7 +335,8 @@ func (c *migrateCommand) finish(
 	prompt := confirmPrompt{
 		action:    fmt.Sprintf("Move all messages of %s into %s, and remove %s. No publisher may use it any more", old, l, old),
 		summarize: func(ctx context.Context) (string, error) { return fetchMessageSummary(ctx, from) },
-		answer:    old.String(), skip: c.Yes,
+		answer:    old.String(),
+		skip:      c.Yes,
 	}
 	if err := prompt.ask(ctx, otherLadder, stdio); err != nil {
 		return err

@@ -41,7 +41,9 @@ func (c *moveCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams
 	}
 	defer to.Close()
 	prompt := confirmPrompt{
-		action: fmt.Sprintf("Move all messages of %s into %s %s. The publishers of %s must be stopped", l, other, otherLadder.brokerLocation(), l), answer: "move", skip: c.Yes,
+		action:    fmt.Sprintf("Move all messages of %s into %s %s. The publishers of %s must be stopped", l, other, otherLadder.brokerLocation(), l),
+		answer:    "move",
+		skip:      c.Yes,
 		summarize: func(ctx context.Context) (string, error) { return fetchMessageSummary(ctx, from) },
 	}
 	if err := prompt.ask(ctx, flags, stdio); err != nil {
@@ -98,7 +100,8 @@ func (c *realignCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	}
 	defer o.Close()
 	show, end := startProgress(stdio.err, "realigned")
-	result, err := o.With(flags.intent("all waiting messages", c.Note)).Realign(ctx, func(r ops.Result) { show(r.Done) })
+	acting := o.With(flags.intent("all waiting messages", c.Note))
+	result, err := acting.Realign(ctx, func(r ops.Result) { show(r.Done) })
 	end()
 	return reportResult(stdio, flags, "realigned", result, withMissingLadderHint(l, err))
 }

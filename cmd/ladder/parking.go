@@ -43,7 +43,9 @@ func (c *destinationFlags) matches(filter filter, p ops.Parked) bool {
 		c.seen = map[string]bool{}
 	}
 	c.seen[p.Destination] = true
-	return (c.Destination == "" || p.Destination == c.Destination) && (c.Exchange == "" || p.ToExchange == c.Exchange) && filter.matchesParked(p)
+	matchesDestination := c.Destination == "" || p.Destination == c.Destination
+	matchesExchange := c.Exchange == "" || p.ToExchange == c.Exchange
+	return matchesDestination && matchesExchange && filter.matchesParked(p)
 }
 
 // reportUnknownDestination warns if the command has succeeded without seeing a message for
@@ -79,10 +81,12 @@ func (c *parkingListCommand) isSet() bool { return c.hasDestination() || c.listF
 
 func (c *parkingListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	err := queueList[ops.Parked]{
-		listFlags: c.listFlags, isFiltered: c.isSet(), matches: c.matches,
-		scan:      func(o *ops.Operator, f func(ops.Parked) bool) (ops.Scan, error) { return o.ScanParked(ctx, f) },
-		print:     func(out io.Writer, list iter.Seq[ops.Parked]) error { return c.print(out, flags, list) },
-		summarize: func(o *ops.Operator) error { return printQueueGroups(ctx, flags, stdio.out, o, "") },
+		listFlags:  c.listFlags,
+		isFiltered: c.isSet(),
+		matches:    c.matches,
+		scan:       func(o *ops.Operator, f func(ops.Parked) bool) (ops.Scan, error) { return o.ScanParked(ctx, f) },
+		print:      func(out io.Writer, list iter.Seq[ops.Parked]) error { return c.print(out, flags, list) },
+		summarize:  func(o *ops.Operator) error { return printQueueGroups(ctx, flags, stdio.out, o, "") },
 	}.run(flags, parsed, stdio)
 	return c.reportUnknownDestination(stdio.err, err)
 }
@@ -122,7 +126,9 @@ func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdi
 	if c.To != "" {
 		details = append(details, fmt.Sprintf("to destination %q", c.To))
 	}
-	o, verb := c.apply(o.With(flags.intent(filter.describeForJournal(c.String(), c.appendRate(details...)...), c.Note)), stdio)
+	details = c.appendRate(details...)
+	intent := flags.intent(filter.describeForJournal(c.String(), details...), c.Note)
+	o, verb := c.apply(o.With(intent), stdio)
 	show, end := startProgress(stdio.err, verb)
 	choose := func(p ops.Parked) string {
 		switch {
@@ -172,10 +178,11 @@ func (c *parkingDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 	defer o.Close()
 	what := fmt.Sprintf("Delete %s of %s%s", c.parkedSelection, l.ParkingQueue(), filter.String())
 	o = o.With(flags.intent(filter.describeForJournal(c.String()), c.Note))
-	err = confirmAndDrop(ctx, flags, stdio, c.dropFlags, what, "parked", filter, c.takesAll(), func(p ops.Parked) bool { return c.matches(filter, p) }, o,
-		func(ctx context.Context, o *ops.Operator, reason string, choose func(ops.Parked) bool) (ops.Result, error) {
-			return o.DropParked(ctx, reason, choose)
-		})
+	matches := func(p ops.Parked) bool { return c.matches(filter, p) }
+	drop := func(ctx context.Context, o *ops.Operator, reason string, choose func(ops.Parked) bool) (ops.Result, error) {
+		return o.DropParked(ctx, reason, choose)
+	}
+	err = confirmAndDrop(ctx, flags, stdio, c.dropFlags, what, "parked", filter, c.takesAll(), matches, o, drop)
 	return c.reportUnknownDestination(stdio.err, err)
 }
 
@@ -216,12 +223,16 @@ func (c *parkingPolicyCommand) Run(ctx context.Context, flags *ladderFlags, stdi
 			defer cancel()
 			return o.AddParkingPolicy(ctx)
 		}
-		word, what = "apply", fmt.Sprintf("Set a policy on exchange %s, which other programs use", l.DeliveryExchange())
+		word = "apply"
+		what = fmt.Sprintf("Set a policy on exchange %s, which other programs use", l.DeliveryExchange())
 	case c.Remove:
-		change, word, what = o.RemoveParkingPolicy, "remove", fmt.Sprintf("Remove the policy of exchange %s, and delete queue %s", l.DeliveryExchange(), l.ParkingQueue())
+		change = o.RemoveParkingPolicy
+		word = "remove"
+		what = fmt.Sprintf("Remove the policy of exchange %s, and delete queue %s", l.DeliveryExchange(), l.ParkingQueue())
 	}
 	if change != nil {
-		if err := (confirmPrompt{action: what, answer: word, skip: c.Yes}).ask(ctx, flags, stdio); err != nil {
+		prompt := confirmPrompt{action: what, answer: word, skip: c.Yes}
+		if err := prompt.ask(ctx, flags, stdio); err != nil {
 			return err
 		}
 		if err := change(ctx); err != nil {

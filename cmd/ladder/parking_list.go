@@ -18,7 +18,11 @@ func (c *parkingListCommand) print(out io.Writer, flags *ladderFlags, list iter.
 	switch {
 	case flags.wantsJSON():
 		return writeJSONList(out, list, func(p ops.Parked) parkedJSON {
-			return parkedJSON{p, tables.ForJSON(p.Message.Headers), newBodyJSON(p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)}
+			return parkedJSON{
+				Parked:   p,
+				Headers:  tables.ForJSON(p.Message.Headers),
+				bodyJSON: newBodyJSON(p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body),
+			}
 		})
 	case flags.wantsCSV():
 		return sheet.WriteAll(sheet.Parked(unescaped(out), time.Local), list)
@@ -57,5 +61,6 @@ func parkedRow(p ops.Parked) []any {
 	if p.ToExchange != "" {
 		p.Destination = fmt.Sprintf("exchange %s, key %q", p.ToExchange, p.Key)
 	}
-	return []any{p.MessageID, p.Destination, due, p.Size, p.Exchange, bodyPreview(p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)}
+	body := bodyPreview(p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)
+	return []any{p.MessageID, p.Destination, due, p.Size, p.Exchange, body}
 }

@@ -50,7 +50,8 @@ func (c *pauseCommand) Run(ctx context.Context, flags *ladderFlags, stdio stream
 		return err
 	}
 	defer o.Close()
-	acting, result := o.With(flags.intent("", c.Note)), pauseResult{Queue: c.Queue, Paused: true}
+	acting := o.With(flags.intent("", c.Note))
+	result := pauseResult{Queue: c.Queue, Paused: true}
 	state := "paused. To end the pause"
 	if c.For == nil {
 		err = acting.Pause(ctx, c.Queue)

@@ -79,7 +79,8 @@ func (c *permissionsCommand) Run(flags *ladderFlags, stdio streams) error {
 
 // printPermissions prints the rabbitmqctl command that sets a user's permissions.
 func printPermissions(out io.Writer, vhost, user string, p ops.Permissions) error {
-	_, err := fmt.Fprintf(out, "rabbitmqctl set_permissions %s%s\n", suggest.VHost("-p", vhost), suggest.Arguments(suggest.Quote, user, p.Configure, p.Write, p.Read))
+	arguments := suggest.Arguments(suggest.Quote, user, p.Configure, p.Write, p.Read)
+	_, err := fmt.Fprintf(out, "rabbitmqctl set_permissions %s%s\n", suggest.VHost("-p", vhost), arguments)
 	return err
 }
 

@@ -23,9 +23,16 @@ func hasFinding(findings []ops.Finding, code ops.Code) bool {
 // These are not among a report's findings, because "verify" must pass before the consumers have
 // started.
 func (r *inspection) queueProblems(o *overview.Overview) (all []ops.Finding) {
-	hasJournal, now := r.journal != nil, r.Taken
+	hasJournal := r.journal != nil
+	now := r.Taken
 	if text := o.Waiting.StuckWarning; text != "" && r.Stuck == 0 && !r.Has(ops.Error) { // otherwise a finding says more
-		all = append(all, ops.Finding{Severity: ops.Warning, Code: "ladder-slow", Object: "ladder " + r.Ladder, Problem: text, Remedy: "Look again in half a minute."})
+		all = append(all, ops.Finding{
+			Severity: ops.Warning,
+			Code:     "ladder-slow",
+			Object:   "ladder " + r.Ladder,
+			Problem:  text,
+			Remedy:   "Look again in half a minute.",
+		})
 	}
 	var backlogs []ops.Finding
 	for _, q := range o.Queues {
@@ -54,16 +61,21 @@ func describeTrouble(q overview.Queue, hasJournal bool, now time.Time) ops.Findi
 	}
 	switch backlog := humanize.Optional(q.Ready); q.Trouble() {
 	case overview.HoldingBack:
-		f.Problem = fmt.Sprintf("has been holding back since %s. Next probe: %s. Last error: %s", formatShortTime(q.Hold.Since), describeProbe(*q.Hold, now).text, cmp.Or(q.Hold.LastError, q.Hold.Reason))
+		since := formatShortTime(q.Hold.Since)
+		probe := describeProbe(*q.Hold, now).text
+		lastError := cmp.Or(q.Hold.LastError, q.Hold.Reason)
+		f.Problem = fmt.Sprintf("has been holding back since %s. Next probe: %s. Last error: %s", since, probe, lastError)
 		f.Remedy = "Repair the service that its handlers call. The consumers subscribe again by themselves, so don't restart them."
 	case overview.NoConsumer:
-		f.Severity, f.Problem = ops.Error, "stands still. "+q.WhyItStandsStill()
+		f.Severity = ops.Error
+		f.Problem = "stands still. " + q.WhyItStandsStill()
 		if !hasJournal {
 			f.Problem += " Its consumers may be holding back, which only the journal shows."
 		}
 		f.Remedy = "Start its consumers. If they are running, read their log: they may be holding back, or waiting for a slow RateLimit."
 	case overview.Stalled:
-		f.Severity, f.Problem = ops.Error, "stands still. "+q.WhyItStandsStill()
+		f.Severity = ops.Error
+		f.Problem = "stands still. " + q.WhyItStandsStill()
 		f.Remedy = "Read the log of its consumers. Their handlers may hang, or be very slow."
 	case overview.FallingBehind:
 		f.Problem = fmt.Sprintf("is falling behind: %s messages a second arrive, and %s leave.", humanize.Rate(q.Stats.In), humanize.Rate(q.Stats.Out))
@@ -82,15 +94,20 @@ func describeTrouble(q overview.Queue, hasJournal bool, now time.Time) ops.Findi
 func describeHeldKeys(q overview.Queue, now time.Time) ops.Finding {
 	var named []string
 	for _, k := range q.Keys[:min(len(q.Keys), overview.MaxNamedKeys)] {
-		named = append(named, fmt.Sprintf("%s (next probe %s, held since %s)", overview.QuoteKey(k.Key), describeProbe(k.Hold, now).text, formatShortTime(k.Since)))
+		key := overview.QuoteKey(k.Key)
+		probe := describeProbe(k.Hold, now).text
+		named = append(named, fmt.Sprintf("%s (next probe %s, held since %s)", key, probe, formatShortTime(k.Since)))
 	}
 	problem := fmt.Sprintf("%s holds back %s: %s.", q.Queue, humanize.Count(q.HeldKeys, "key"), overview.ListKeys(named, q.HeldKeys))
 	if len(q.Keys) == 1 {
 		problem += " Last error: " + cmp.Or(q.Keys[0].LastError, q.Keys[0].Reason)
 	}
 	return ops.Finding{
-		Severity: ops.Warning, Code: keysHeld, Object: "queue " + q.Queue, Problem: problem,
-		Remedy: "Their messages wait in the ladder until a probe succeeds. `ladder retries holds` shows the errors.",
+		Severity: ops.Warning,
+		Code:     keysHeld,
+		Object:   "queue " + q.Queue,
+		Problem:  problem,
+		Remedy:   "Their messages wait in the ladder until a probe succeeds. `ladder retries holds` shows the errors.",
 	}
 }
 
@@ -112,7 +129,8 @@ func printProblems(out io.Writer, findings []ops.Finding, unseen []string) {
 		} else {
 			last = f.Remedy
 		}
-		printParagraph(out, cell{text: strings.ToUpper(string(f.Severity)) + " " + string(f.Code), style: styleOf(f.Severity)}, f.Object, f.Problem, f.Remedy)
+		label := strings.ToUpper(string(f.Severity)) + " " + string(f.Code)
+		printParagraph(out, cell{text: label, style: styleOf(f.Severity)}, f.Object, f.Problem, f.Remedy)
 	}
 	for _, u := range unseen {
 		printParagraph(out, cell{text: "NOT SEEN", style: warn}, u)

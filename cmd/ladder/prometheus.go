@@ -37,7 +37,13 @@ func (f *prometheusFlags) queries(flags *ladderFlags) (*queries, error) {
 	if err != nil {
 		return nil, err
 	}
-	q := &queries{ladder: l, vhost: vhost, prefix: "rabbitmq_detailed_", selector: f.Selector, programSelector: f.ProgramSelector}
+	q := &queries{
+		ladder:          l,
+		vhost:           vhost,
+		prefix:          "rabbitmq_detailed_",
+		selector:        f.Selector,
+		programSelector: f.ProgramSelector,
+	}
 	if f.Endpoint == "per-object" {
 		q.prefix = "rabbitmq_"
 	}
@@ -115,8 +121,11 @@ func (q *queries) readyMessages(queues string) string {
 // confirmed. RabbitMQ includes them in the total, but neither as ready nor as unacknowledged. The
 // wrap function is applied to each series selector.
 func (q *queries) pendingDeadLetters(wrap func(series string) string) string {
-	return fmt.Sprintf("max by (queue) (\n  %s\n  - %s\n  - %s\n)",
-		wrap(q.totalMessages(q.levelsPattern(0))), wrap(q.readyMessages(q.levelsPattern(0))), wrap(q.queueMetric("queue_messages_unacked", "vhost", q.levelsPattern(0))))
+	levels := q.levelsPattern(0)
+	total := wrap(q.totalMessages(levels))
+	ready := wrap(q.readyMessages(levels))
+	unacked := wrap(q.queueMetric("queue_messages_unacked", "vhost", levels))
+	return fmt.Sprintf("max by (queue) (\n  %s\n  - %s\n  - %s\n)", total, ready, unacked)
 }
 
 // dueBytes is like pendingDeadLetters, but for holding queues and in bytes. With message counts,
@@ -157,8 +166,11 @@ func (q *queries) entryPrefix() string { return regexp.QuoteMeta(q.ladder.String
 // with a hash instead keeps its label, and that of an exchange gets a label such as "exchange
 // events". The wrap function is applied to the series selector.
 func (q *queries) entryBacklog(wrap func(series string) string) string {
+	total := wrap(q.totalMessages(q.entryPrefix() + ".+"))
+	queuePattern := q.entryPrefix() + `\.(.+)`
+	exchangePattern := regexp.QuoteMeta(q.ladder.String()+entry.ExchangeInfix) + "(.+)"
 	return fmt.Sprintf(`max by (queue) (label_replace(label_replace(%s, "queue", "$1", "queue", %q), "queue", "exchange $1", "queue", %q))`,
-		wrap(q.totalMessages(q.entryPrefix()+".+")), q.entryPrefix()+`\.(.+)`, regexp.QuoteMeta(q.ladder.String()+entry.ExchangeInfix)+"(.+)")
+		total, queuePattern, exchangePattern)
 }
 
 // levelsPattern matches the names of the level queues, from the given level upwards.

@@ -84,7 +84,11 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	ctx, cancel := flags.withTimeout(ctx)
 	defer cancel()
 	due := time.Now().Add(time.Duration(c.Delay))
-	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: connection, Passive: !c.Declare, Exchange: optional.OrZero(c.Exchange)})
+	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{
+		Connection: connection,
+		Passive:    !c.Declare,
+		Exchange:   optional.OrZero(c.Exchange),
+	})
 	if err != nil {
 		return err
 	}

@@ -19,26 +19,41 @@ var reasonColumn = column{title: "reason", minWidth: 48}
 // printReasons prints a table of reasons. The hosts or other frequent values of a reason stand
 // below it, and so do its customer keys.
 func printReasons(out io.Writer, reasons []*overview.Reason, hasJournal, hasFailed bool) error {
-	columns := []column{reasonColumn, {title: "queue", minWidth: 12}, countColumn("retrying", 0), countColumn("failed", 0), countColumn("attempts", 2), {title: "since", minor: 1}}
+	columns := []column{
+		reasonColumn,
+		{title: "queue", minWidth: 12},
+		countColumn("retrying", 0),
+		countColumn("failed", 0),
+		countColumn("attempts", 2),
+		{title: "since", minor: 1},
+	}
 	return printNotedRows(out, columns, reasons, func(r *overview.Reason) ([]any, []string) {
 		note := describeValues(r.Values)
 		if r.Retrying+r.Failed == 0 {
 			note = humanize.Count(r.Attempts, "failed attempt") + " in the last hour"
 		}
-		return []any{
-			reasonCell(r.Label), r.Queue, countIfKnown(r.Retrying, hasJournal), countIfKnown(r.Failed, hasFailed && !r.Ungrouped),
-			countIfKnown(r.Attempts, hasJournal), timeIfKnown(r.Since),
-		}, []string{note, describeKeys(r)}
+		cells := []any{
+			reasonCell(r.Label),
+			r.Queue,
+			countIfKnown(r.Retrying, hasJournal),
+			countIfKnown(r.Failed, hasFailed && !r.Ungrouped),
+			countIfKnown(r.Attempts, hasJournal),
+			timeIfKnown(r.Since),
+		}
+		return cells, []string{note, describeKeys(r)}
 	})
 }
 
 // printRetryReasons sums up the waiting retries that match a list's filters.
 func printRetryReasons(out io.Writer, r journalView) error {
-	reasons := overview.Reasons(overview.SummarizeJournal(r.Journal, r.query, func(ops.Note) {}), r.At, nil, nil)
+	summary := overview.SummarizeJournal(r.Journal, r.query, func(ops.Note) {})
+	reasons := overview.Reasons(summary, r.At, nil, nil)
 	reasons = slices.DeleteFunc(reasons, func(r *overview.Reason) bool { return r.Retrying == 0 })
 	columns := []column{reasonColumn, nameColumn("queue", 0), countColumn("retrying", 0), {title: "since", minor: 1}}
 	return printLargest(out, columns, reasons, func(r *overview.Reason) ([]any, []string) {
-		return []any{reasonCell(r.Label), r.Queue, humanize.Number(r.Retrying), timeIfKnown(r.Since)}, []string{describeValues(r.Values), describeKeys(r)}
+		cells := []any{reasonCell(r.Label), r.Queue, humanize.Number(r.Retrying), timeIfKnown(r.Since)}
+		notes := []string{describeValues(r.Values), describeKeys(r)}
+		return cells, notes
 	})
 }
 
@@ -57,7 +72,8 @@ func printNotedRows[T any](out io.Writer, columns []column, list []T, row func(T
 		return nil
 	}
 	var text strings.Builder
-	t, notes := newTable(redirect(out, &text), "", columns...), [][]string{nil} // the heading has no note
+	t := newTable(redirect(out, &text), "", columns...)
+	notes := [][]string{nil} // the heading has no note
 	for _, value := range list {
 		cells, below := row(value)
 		t.row(cells...)

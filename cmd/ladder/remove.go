@@ -45,7 +45,12 @@ func (c *removeCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	if c.Force {
 		what += "\n  Stop all its programs first. If one declares the ladder meanwhile, RabbitMQ can stop dead-lettering on the whole node."
 	}
-	prompt := confirmPrompt{action: what, answer: l.String(), skip: c.Yes, summarize: func(ctx context.Context) (string, error) { return fetchRemovalSummary(ctx, o) }}
+	prompt := confirmPrompt{
+		action:    what,
+		summarize: func(ctx context.Context) (string, error) { return fetchRemovalSummary(ctx, o) },
+		answer:    l.String(),
+		skip:      c.Yes,
+	}
 	if err := prompt.ask(ctx, flags, stdio); err != nil {
 		return err
 	}

@@ -67,9 +67,13 @@ func (c *retriesListCommand) Run(ctx context.Context, flags *ladderFlags, parsed
 	}
 	var total, overdue int
 	rows, err := listFormat[ops.Note]{
-		newCSVWriter: sheet.Retries, emptyText: request.emptyText("No message waits for a retry.", "No waiting retry matches."),
+		newCSVWriter: sheet.Retries,
+		emptyText:    request.emptyText("No message waits for a retry.", "No waiting retry matches."),
 		columns: []column{
-			messageColumn, c.queueColumn(), nameColumn("destination", 2), countColumn("attempt", 1),
+			messageColumn,
+			c.queueColumn(),
+			nameColumn("destination", 2),
+			countColumn("attempt", 1),
 			{title: "next due"},
 			{isPipedOnly: true},
 			errorColumn,
@@ -78,10 +82,12 @@ func (c *retriesListCommand) Run(ctx context.Context, flags *ladderFlags, parsed
 			when := commandline.FromNow(n.Next.Sub(r.At))
 			due := cell{text: formatLocalTime(n.Next), short: when}
 			if n.Overdue {
-				due.short, due.style = strings.TrimSuffix(when, " ago")+" overdue", bad
+				due.short = strings.TrimSuffix(when, " ago") + " overdue"
+				due.style = bad
 				when += ", overdue"
 			}
-			return []any{n.MessageID, n.Queue, n.Destination, n.Attempt, due, when, withKey(n.Key, n.HasKey, reasonCell(n.Reason))}
+			reason := withKey(n.Key, n.HasKey, reasonCell(n.Reason))
+			return []any{n.MessageID, n.Queue, n.Destination, n.Attempt, due, when, reason}
 		},
 	}.print(stdio.out, flags, func(yield func(ops.Note) bool) {
 		for n := range r.Retries(r.query) {
@@ -161,15 +167,21 @@ func (c *retriesCountCommand) Run(ctx context.Context, flags *ladderFlags, parse
 	}
 	all := r.Failures(r.query, period, time.Local)
 	rows, err := listFormat[ops.Failures]{
-		newCSVWriter: sheet.Failures, emptyText: request.emptyText("The journal has no failed attempts.", "No failed attempt matches."),
+		newCSVWriter: sheet.Failures,
+		emptyText:    request.emptyText("The journal has no failed attempts.", "No failed attempt matches."),
 		columns: []column{
 			{title: "from"},
-			c.queueColumn(), countColumn("attempts", 0), countColumn("retried", 3), countColumn("postponed", 4), countColumn("failed", 1),
+			c.queueColumn(),
+			countColumn("attempts", 0),
+			countColumn("retried", 3),
+			countColumn("postponed", 4),
+			countColumn("failed", 1),
 			{title: "last", minor: 2},
 			{title: "cause", minWidth: 32, isWhole: true}, // any word can be the customer who fails
 		}[firstColumn:],
 		row: func(f ops.Failures) []any {
-			return []any{timeCell(f.From), f.Queue, f.Attempts(), f.Retried, f.Postponed, f.Failed, timeCell(f.Last), reasonCell(f.Reason)}[firstColumn:]
+			cells := []any{timeCell(f.From), f.Queue, f.Attempts(), f.Retried, f.Postponed, f.Failed, timeCell(f.Last), reasonCell(f.Reason)}
+			return cells[firstColumn:]
 		},
 	}.print(stdio.out, flags, slices.Values(latestPeriods(all, r.limit)))
 	if err != nil {
@@ -214,7 +226,13 @@ more minutes. Busy keys, whose messages only wait for a handler, are named below
 
 func (c *retriesHoldsCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	c.Keys = c.Keys || len(c.ForKey) > 0
-	filters := filterFlags{ForKey: c.ForKey, Search: c.Search, Except: c.Except, Since: c.Since, Until: c.Until}
+	filters := filterFlags{
+		ForKey: c.ForKey,
+		Search: c.Search,
+		Except: c.Except,
+		Since:  c.Since,
+		Until:  c.Until,
+	}
 	request := journalRequest{rowsFlag: c.rowsFlag, filters: filters, queue: c.Queue, readFromStart: true}
 	r, err := request.read(ctx, flags, parsed)
 	if err != nil {
@@ -222,15 +240,28 @@ func (c *retriesHoldsCommand) Run(ctx context.Context, flags *ladderFlags, parse
 	}
 	queues := r.Holds(r.query)
 	keys, unrecorded := r.HeldKeys(r.query)
-	columns := []column{nameColumn("queue", 0), {title: "since"}, {isPipedOnly: true}, countColumn("consumers", 1), {title: "next probe"}, errorColumn}
+	columns := []column{
+		nameColumn("queue", 0),
+		{title: "since"},
+		{isPipedOnly: true},
+		countColumn("consumers", 1),
+		{title: "next probe"},
+		errorColumn,
+	}
 	// Scripts take each row of JSON or CSV for a whole queue, so they get held-back customer keys
 	// only if they ask.
-	listKeys := c.Keys || len(keys) > 0 && !flags.wantsJSON() && !flags.wantsCSV()
-	if !listKeys || !c.Keys && len(queues) > 0 {
+	listKeys := c.Keys
+	listQueues := !c.Keys
+	if !c.Keys && len(keys) > 0 && !flags.isForProgram() {
+		listKeys = true
+		listQueues = len(queues) > 0
+	}
+	if listQueues {
 		rows, err := listFormat[ops.Hold]{
-			newCSVWriter: sheet.Holds, emptyText: request.emptyText("No queue holds back, and no key is held.", "No held queue or key matches."),
-			columns: columns,
-			row:     func(h ops.Hold) []any { return holdRow(h, r.At) },
+			newCSVWriter: sheet.Holds,
+			emptyText:    request.emptyText("No queue holds back, and no key is held.", "No held queue or key matches."),
+			columns:      columns,
+			row:          func(h ops.Hold) []any { return holdRow(h, r.At) },
 		}.print(stdio.out, flags, slices.Values(queues[:min(len(queues), r.limit)]))
 		if err != nil {
 			return err
@@ -242,10 +273,12 @@ func (c *retriesHoldsCommand) Run(ctx context.Context, flags *ladderFlags, parse
 	}
 	if listKeys {
 		rows, err := listFormat[ops.HeldKey]{
-			newCSVWriter: sheet.HeldKeys, emptyText: request.emptyText("No key is held.", "No held key matches."),
-			columns: append([]column{{title: "held key", minWidth: 24}}, columns...),
+			newCSVWriter: sheet.HeldKeys,
+			emptyText:    request.emptyText("No key is held.", "No held key matches."),
+			columns:      append([]column{{title: "held key", minWidth: 24}}, columns...),
 			row: func(k ops.HeldKey) []any {
-				return append([]any{cell{text: excerpt(strconv.Quote(k.Key)), short: k.Key}}, holdRow(k.Hold, r.At)...)
+				key := cell{text: excerpt(strconv.Quote(k.Key)), short: k.Key}
+				return append([]any{key}, holdRow(k.Hold, r.At)...)
 			},
 		}.print(stdio.out, flags, slices.Values(keys[:min(len(keys), r.limit)]))
 		if err != nil {
@@ -279,7 +312,8 @@ func describeProbe(h ops.Hold, now time.Time) cell {
 
 func holdRow(h ops.Hold, now time.Time) []any {
 	ago := commandline.FromNow(h.Since.Sub(now))
-	return []any{h.Queue, cell{text: formatLocalTime(h.Since), short: ago}, ago, h.Consumers, describeProbe(h, now), describeErrors(h)}
+	since := cell{text: formatLocalTime(h.Since), short: ago}
+	return []any{h.Queue, since, ago, h.Consumers, describeProbe(h, now), describeErrors(h)}
 }
 
 // describeErrors returns the error that began a hold, and the last error if it is different.

@@ -71,12 +71,16 @@ func (c *timersSchedulesCommand) Run(ctx context.Context, flags *ladderFlags, pa
 	var overdue, unreadable bool
 	options := timer.ListOptions{Prefix: c.Prefix, Contains: optional.OrZero(c.Search), Stopped: c.Stopped}
 	err = pagedList[timer.ScheduleEntry, listedSchedule]{
-		pluralNoun: "schedules", destination: c.Destination, options: options, limit: limit,
-		fetchPage: (*timer.Timers).Schedules,
-		key:       func(e timer.ScheduleEntry) string { return e.Key },
+		pluralNoun:  "schedules",
+		destination: c.Destination,
+		options:     options,
+		limit:       limit,
+		fetchPage:   (*timer.Timers).Schedules,
+		key:         func(e timer.ScheduleEntry) string { return e.Key },
 		row: func(destination string, e timer.ScheduleEntry) listedSchedule {
 			s := newListedSchedule(destination, e)
-			overdue, unreadable = overdue || s.Overdue, unreadable || s.Error != ""
+			overdue = overdue || s.Overdue
+			unreadable = unreadable || s.Error != ""
 			return s
 		},
 		print: func(out io.Writer, list iter.Seq[listedSchedule]) error { return printSchedules(out, flags, list) },
@@ -117,7 +121,8 @@ func printSchedules(out io.Writer, flags *ladderFlags, list iter.Seq[listedSched
 }
 
 func (s listedSchedule) csvRecord() []string {
-	record := []string{s.Destination, s.Key, s.Cron, s.Zone, strconv.FormatFloat(s.SkipLate.Seconds(), 'f', -1, 64), s.State, s.Error}
+	skipLate := strconv.FormatFloat(s.SkipLate.Seconds(), 'f', -1, 64)
+	record := []string{s.Destination, s.Key, s.Cron, s.Zone, skipLate, s.State, s.Error}
 	var runs [3]time.Time
 	copy(runs[:], s.Next)
 	for _, at := range runs {
@@ -144,9 +149,11 @@ func (s listedSchedule) tableRow() []any {
 	}
 	then := cmp.Or(strings.Join(runs[1:], ", "), "-")
 	when := commandline.FromNow(time.Until(s.Next[0]))
-	state, next := cell{text: s.State}, cell{text: runs[0], short: when}
+	state := cell{text: s.State}
+	next := cell{text: runs[0], short: when}
 	if s.Paused {
-		state.style, next.short = warn, "none"
+		state.style = warn
+		next.short = "none"
 	} else if s.Overdue || s.Error != "" {
 		state.style = bad
 	}
@@ -192,11 +199,13 @@ func (a *scheduleArguments) apply(ctx context.Context, flags *ladderFlags, stdio
 		return err
 	}
 	if found {
-		defer flags.recordTimersAction(ctx, timersAction{kind, "the " + a.name(), a.Note, 1})
+		action := timersAction{kind: kind, filter: "the " + a.name(), note: a.Note, count: 1}
+		defer flags.recordTimersAction(ctx, action)
 	} else {
 		done = fmt.Sprintf("There is no %s. %s lists the schedules.", a.name(), commandline.For("timers schedules"))
 	}
-	return timersOutcome{done, map[string]bool{"found": found}, !found}.print(flags, stdio)
+	outcome := timersOutcome{text: done, json: map[string]bool{"found": found}, failed: !found}
+	return outcome.print(flags, stdio)
 }
 
 type timersRunCommand struct {
@@ -340,7 +349,12 @@ func (c *timersExplainCommand) explain() (e explainedSchedule, err error) {
 
 // print lists the runs with the time between them, which reveals uneven steps and skipped months.
 func (e explainedSchedule) print(out io.Writer) error {
-	t := newTable(out, "", column{title: "run (" + e.Zone + ")"}, column{title: "in UTC", minor: 2}, column{title: "after the previous", minor: 1})
+	columns := []column{
+		{title: "run (" + e.Zone + ")"},
+		{title: "in UTC", minor: 2},
+		{title: "after the previous", minor: 1},
+	}
+	t := newTable(out, "", columns...)
 	for i, run := range e.Next {
 		since := "-"
 		if i > 0 {

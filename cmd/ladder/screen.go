@@ -33,7 +33,10 @@ func screenOf(out io.Writer) screen {
 // takesEscapeCodes reports whether out is a terminal that can show colors and move its cursor.
 func takesEscapeCodes(out io.Writer) bool {
 	f, ok := unescaped(out).(*os.File)
-	return ok && isTerminal(f) && os.Getenv("TERM") != "dumb" && enableEscapeCodes(f)
+	if !ok || !isTerminal(f) {
+		return false
+	}
+	return os.Getenv("TERM") != "dumb" && enableEscapeCodes(f)
 }
 
 type redirectedWriter struct {

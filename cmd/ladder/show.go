@@ -29,7 +29,8 @@ func (c idArgument) matchesID(id string) bool {
 	if c.ID == nil || !strings.Contains(*c.ID, "…") {
 		return c.ID == nil || *c.ID == id
 	}
-	matches, _ := regexp.MatchString("^"+strings.ReplaceAll(regexp.QuoteMeta(*c.ID), "…", ".*")+"$", escapeControls(id, ""))
+	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(*c.ID), "…", ".*") + "$"
+	matches, _ := regexp.MatchString(pattern, escapeControls(id, ""))
 	return matches || *c.ID == id
 }
 
@@ -40,12 +41,13 @@ type failedShowCommand struct {
 
 func (c *failedShowCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	what := fmt.Sprintf("failed message of %q", c.Queue)
-	return c.show(ctx, flags, stdio, what, false, func(o *ops.Operator, f filter, yield func(shownMessage) bool) (ops.Scan, error) {
+	scan := func(o *ops.Operator, f filter, yield func(shownMessage) bool) (ops.Scan, error) {
 		seen, err := o.ScanFailed(ctx, c.Queue, func(d *ladder.Delivery) bool {
 			return !c.matchesID(d.MessageId) || !f.matchesFailed(d) || yield(newShownFailed(d))
 		})
 		return seen, flags.explainMissingQueue(ctx, o, err, c.Queue)
-	})
+	}
+	return c.show(ctx, flags, stdio, what, false, scan)
 }
 
 type parkingShowCommand struct {
@@ -55,11 +57,12 @@ type parkingShowCommand struct {
 
 func (c *parkingShowCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	what := "parked message" + c.describeDestination()
-	return c.show(ctx, flags, stdio, what, c.hasDestination(), func(o *ops.Operator, f filter, yield func(shownMessage) bool) (ops.Scan, error) {
+	scan := func(o *ops.Operator, f filter, yield func(shownMessage) bool) (ops.Scan, error) {
 		return o.ScanParked(ctx, func(p ops.Parked) bool {
 			return !c.matchesID(p.MessageID) || !c.matches(f, p) || yield(newShownParked(p))
 		})
-	})
+	}
+	return c.show(ctx, flags, stdio, what, c.hasDestination(), scan)
 }
 
 // A showScan yields the messages that match a filter.
@@ -128,7 +131,8 @@ func (m shownMessage) readHistory(ctx context.Context, flags *ladderFlags, o *op
 	switch {
 	case err == nil:
 		journalView{Journal: j}.reportGaps(warnings, 0)
-		return slices.AppendSeq([]ops.Note{}, j.History(ops.Query{Queue: m.failedIn, MessageIDs: []string{m.MessageId}}))
+		query := ops.Query{Queue: m.failedIn, MessageIDs: []string{m.MessageId}}
+		return slices.AppendSeq([]ops.Note{}, j.History(query))
 	case !errors.Is(err, ops.ErrNoJournal):
 		printNotice(warnings, "the history is left out, because the journal is slow or cannot be read. Try "+
 			commandline.Complete(commandline.For("history", m.MessageId), o.Ladder())+".")

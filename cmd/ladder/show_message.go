@@ -60,8 +60,12 @@ func newShownFailed(d *ladder.Delivery) shownMessage {
 		{"Dead-lettered by", f.Died()},
 	}}
 	// Publishing changes these fields for a new trip. The summary covers the ladder's own headers.
-	m.MessageId, m.UserId, m.Expiration = d.MessageId, d.UserId, d.Expiration
-	m.Priority, m.DeliveryMode, m.Headers = d.Priority, d.DeliveryMode, maps.Clone(f.Headers)
+	m.MessageId = d.MessageId
+	m.UserId = d.UserId
+	m.Expiration = d.Expiration
+	m.Priority = d.Priority
+	m.DeliveryMode = d.DeliveryMode
+	m.Headers = maps.Clone(f.Headers)
 	maps.DeleteFunc(m.Headers, func(name string, _ any) bool { return sheet.IsOurs(name) })
 	m.toJSON = func(details detailsJSON) any {
 		return struct {
@@ -119,9 +123,18 @@ func formatIfSet(t time.Time) string {
 // properties returns the AMQP properties that are set.
 func (m shownMessage) properties() amqp.Table {
 	all := amqp.Table{
-		"content_type": m.ContentType, "content_encoding": m.ContentEncoding, "delivery_mode": m.DeliveryMode, "priority": m.Priority,
-		"correlation_id": m.CorrelationId, "reply_to": m.ReplyTo, "expiration": m.Expiration, "message_id": m.MessageId,
-		"timestamp": m.Timestamp, "type": m.Type, "user_id": m.UserId, "app_id": m.AppId,
+		"content_type":     m.ContentType,
+		"content_encoding": m.ContentEncoding,
+		"delivery_mode":    m.DeliveryMode,
+		"priority":         m.Priority,
+		"correlation_id":   m.CorrelationId,
+		"reply_to":         m.ReplyTo,
+		"expiration":       m.Expiration,
+		"message_id":       m.MessageId,
+		"timestamp":        m.Timestamp,
+		"type":             m.Type,
+		"user_id":          m.UserId,
+		"app_id":           m.AppId,
 	}
 	maps.DeleteFunc(all, func(_ string, value any) bool { return value == "" || value == uint8(0) || value == time.Time{} })
 	return tables.ForJSON(all)
@@ -165,10 +178,14 @@ func printValues(out io.Writer, indent string, values []labeledValue) {
 		width = min(max(width, uniseg.StringWidth(v.label)), maxLabelWidth)
 	}
 	for _, v := range values {
-		label, blank := v.label+":  "+strings.Repeat(" ", max(width-uniseg.StringWidth(v.label), 0)), strings.Repeat(" ", width+len(":  "))
+		padding := max(width-uniseg.StringWidth(v.label), 0)
+		label := v.label + ":  " + strings.Repeat(" ", padding)
+		blank := strings.Repeat(" ", width+len(":  "))
 		for line := range strings.Lines(strings.ReplaceAll(v.value, "\t", "    ")) {
-			if line = strings.TrimSuffix(line, "\n"); uniseg.StringWidth(label) > len(blank) {
-				label, line = "", label+line // a long label wraps with its value
+			line = strings.TrimSuffix(line, "\n")
+			if uniseg.StringWidth(label) > len(blank) {
+				line = label + line // a long label wraps with its value
+				label = ""
 			}
 			printWrapped(out, indent+label, indent+blank, cell{text: line})
 			label = blank
@@ -200,7 +217,8 @@ func flattenValue(path string, value any) (values []labeledValue) {
 			values = append(values, flattenValue(fmt.Sprintf("%s[%d]", path, i), element)...)
 		}
 	case amqp.Decimal:
-		return []labeledValue{{path, fmt.Sprintf("%.*f", value.Scale, float64(value.Value)/math.Pow10(int(value.Scale)))}}
+		number := float64(value.Value) / math.Pow10(int(value.Scale))
+		return []labeledValue{{path, fmt.Sprintf("%.*f", value.Scale, number)}}
 	case []byte:
 		if format = "%s"; !isPrintable(value) {
 			format = "%#x"

@@ -49,7 +49,13 @@ func (c *statusCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 		return err
 	}
 	defer o.Close()
-	i := inspector{flags: flags, operator: o, onlyQueue: only, journal: o.JournalReader(time.Time{}), journalTimeout: max(flags.Timeout, flags.shortTimeout())}
+	i := inspector{
+		flags:          flags,
+		operator:       o,
+		onlyQueue:      only,
+		journal:        o.JournalReader(time.Time{}),
+		journalTimeout: max(flags.Timeout, flags.shortTimeout()),
+	}
 	reader := statusReader{inspector: i}
 	show := func(out io.Writer) error {
 		s, err := reader.read(ctx)
@@ -84,10 +90,16 @@ type status struct {
 }
 
 func newStatus(l *ladder.Ladder, found inspection, groups *messageGroups, only string) *status {
-	s := &status{inspection: found, ladder: l, groups: groups, totals: overview.New(found.Report, found.journal, found.stats, only)}
+	totals := overview.New(found.Report, found.journal, found.stats, only)
+	s := &status{inspection: found, ladder: l, groups: groups, totals: totals}
 	// Errors of the ladder come first, because they can be the cause of the other problems.
-	s.problems = slices.Concat(s.findingsOf(ops.Error), withLadderFlags(l, s.queueProblems(s.totals)), s.timerProblems(),
-		s.findingsOf(ops.Warning), withLadderFlags(l, s.undecidedProblems()))
+	s.problems = slices.Concat(
+		s.findingsOf(ops.Error),
+		withLadderFlags(l, s.queueProblems(s.totals)),
+		s.timerProblems(),
+		s.findingsOf(ops.Warning),
+		withLadderFlags(l, s.undecidedProblems()),
+	)
 	s.merged = overview.MergeFindings(s.problems)
 	s.reasons = overview.Reasons(s.journal, time.Now().Add(-time.Hour), groups.ofFailedQueues(s.Report), s.Queues)
 	s.reasons = slices.DeleteFunc(s.reasons, func(r *overview.Reason) bool { return !s.totals.Includes(r.Queue) })
@@ -161,7 +173,9 @@ func (s *status) findingsOf(severity ops.Severity) (all []ops.Finding) {
 	for _, f := range s.Findings {
 		q, isAboutQueue := queues[f.Object]
 		switch {
-		case f.Severity != severity, f.Code == ops.FailedNotEmpty, f.Code == ops.ParkingNotEmpty && f.Object == "queue "+s.Parking.Queue,
+		case f.Severity != severity,
+			f.Code == ops.FailedNotEmpty,
+			f.Code == ops.ParkingNotEmpty && f.Object == "queue "+s.Parking.Queue,
 			isAboutQueue && severity == ops.Warning && !s.totals.Includes(q.Queue):
 			continue
 		case isAboutQueue && f.Code == ops.QueuePaused:
@@ -197,8 +211,11 @@ func (s *status) undecidedProblems() (all []ops.Finding) {
 			failed += q.Ready + q.Unacknowledged
 		}
 		all = append(all, ops.Finding{
-			Severity: ops.Warning, Code: ops.FailedNotEmpty, Object: "failed queues", Problem: "Consumers have given up on " + humanize.Count(int(failed), "message") + ".",
-			Remedy: "See `ladder failed list`. Repair the cause, then replay or drop them.",
+			Severity: ops.Warning,
+			Code:     ops.FailedNotEmpty,
+			Object:   "failed queues",
+			Problem:  "Consumers have given up on " + humanize.Count(int(failed), "message") + ".",
+			Remedy:   "See `ladder failed list`. Repair the cause, then replay or drop them.",
 		})
 	}
 	if parked := optional.OrZero(s.totals.Parked); parked > 0 && only == "" {
@@ -207,8 +224,11 @@ func (s *status) undecidedProblems() (all []ops.Finding) {
 			problem += fmt.Sprintf(" The largest group is for %s. %s", groups[0].Label, overview.BindingHint(groups[0].Label, s.Report))
 		}
 		all = append(all, ops.Finding{
-			Severity: ops.Warning, Code: ops.ParkingNotEmpty, Object: "queue " + s.Parking.Queue, Problem: problem,
-			Remedy: "See `ladder parking list`. Bind a queue, then replay them.",
+			Severity: ops.Warning,
+			Code:     ops.ParkingNotEmpty,
+			Object:   "queue " + s.Parking.Queue,
+			Problem:  problem,
+			Remedy:   "See `ladder parking list`. Bind a queue, then replay them.",
 		})
 	}
 	return all

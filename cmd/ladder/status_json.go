@@ -53,17 +53,36 @@ type reasonJSON struct {
 
 func newStatusJSON(s *status) statusJSON {
 	shown := statusJSON{
-		Ladder: s.Ladder, VHost: s.VHost, Taken: s.Taken, Delayed: s.totals.Delayed, Parked: s.totals.Parked, Queues: []queueJSON{},
-		Problems: append([]ops.Finding{}, s.problems...), Unseen: append([]string{}, s.allUnseen()...), Reasons: []reasonJSON{}, Entry: s.exchange(),
-		Stopped: s.Stopped, Notes: s.notes(),
+		Ladder:   s.Ladder,
+		VHost:    s.VHost,
+		Taken:    s.Taken,
+		Delayed:  s.totals.Delayed,
+		Parked:   s.totals.Parked,
+		Queues:   []queueJSON{},
+		Problems: append([]ops.Finding{}, s.problems...),
+		Unseen:   append([]string{}, s.allUnseen()...),
+		Reasons:  []reasonJSON{},
+		Entry:    s.exchange(),
+		Stopped:  s.Stopped,
+		Notes:    s.notes(),
 	}
 	if s.totals.HidesFailures {
 		shown.Unseen = append(shown.Unseen, failuresUnseen)
 	}
 	for _, q := range s.totals.Queues {
-		row := queueJSON{ConsumerQueue: q.ConsumerQueue, State: q.State().Name, DrainedAt: q.DrainedAt(), Failed: q.Failed, Hold: q.Hold, HeldKeys: q.Keys, BusyKeys: q.Busy}
+		row := queueJSON{
+			ConsumerQueue: q.ConsumerQueue,
+			State:         q.State().Name,
+			DrainedAt:     q.DrainedAt(),
+			Failed:        q.Failed,
+			Hold:          q.Hold,
+			HeldKeys:      q.Keys,
+			BusyKeys:      q.Busy,
+		}
 		if q.Stats != nil {
-			row.In, row.Out, row.Growth = &q.Stats.In, &q.Stats.Out, &q.Stats.Growth
+			row.In = &q.Stats.In
+			row.Out = &q.Stats.Out
+			row.Growth = &q.Stats.Growth
 		}
 		if s.journal != nil {
 			row.Retrying = &q.Retrying
@@ -77,9 +96,17 @@ func newStatusJSON(s *status) statusJSON {
 }
 
 func newReasonJSON(s *status, r *overview.Reason) reasonJSON {
-	shown := reasonJSON{Reason: r.Label, Queue: r.Queue, Since: r.Since, Values: r.Values, Keys: r.Keys, MoreKeys: r.MoreKeys}
+	shown := reasonJSON{
+		Reason:   r.Label,
+		Queue:    r.Queue,
+		Since:    r.Since,
+		Values:   r.Values,
+		Keys:     r.Keys,
+		MoreKeys: r.MoreKeys,
+	}
 	if s.journal != nil {
-		shown.Retrying, shown.Attempts = &r.Retrying, &r.Attempts
+		shown.Retrying = &r.Retrying
+		shown.Attempts = &r.Attempts
 	}
 	if s.FailedQueues != nil && !r.Ungrouped {
 		shown.Failed = &r.Failed

@@ -20,7 +20,7 @@ type statusRows struct{ problems, queues, reasons int }
 
 // print prints the status. On a terminal it shows as much as fits, unless all is true.
 func (s *status) print(out io.Writer, all bool) error {
-	rows := statusRows{len(s.merged), len(s.totals.Queues), len(s.reasons)}
+	rows := statusRows{problems: len(s.merged), queues: len(s.totals.Queues), reasons: len(s.reasons)}
 	if !all {
 		rows.reasons = min(rows.reasons, maxReasons)
 		if screenOf(out).height > 0 {
@@ -32,7 +32,13 @@ func (s *status) print(out io.Writer, all bool) error {
 
 // fit adds items to the parts in turn, while a line of the screen stays free for the prompt.
 func (s *status) fit(out io.Writer, most statusRows) statusRows {
-	rows := statusRows{min(most.problems, 1), min(most.queues, 5, screenOf(out).height/4), min(most.reasons, 1)}
+	const initialQueues = 5
+	quarterScreen := screenOf(out).height / 4
+	rows := statusRows{
+		problems: min(most.problems, 1),
+		queues:   min(most.queues, initialQueues, quarterScreen),
+		reasons:  min(most.reasons, 1),
+	}
 	add := func(n *int, limit int) {
 		if *n == limit {
 			return
@@ -111,10 +117,22 @@ func (s *status) printQueues(out io.Writer, queues []overview.Queue) error {
 	if len(queues) == 0 {
 		return nil
 	}
-	t := newTable(out, "", column{title: "queue", minWidth: 16}, column{title: "state"}, countColumn("backlog", 0), column{title: "trend"},
-		countColumn("in/out", 1), countColumn("retrying", 0), countColumn("failed", 0), countColumn("unacked", 2), countColumn("consumers", 3))
+	columns := []column{
+		{title: "queue", minWidth: 16},
+		{title: "state"},
+		countColumn("backlog", 0),
+		{title: "trend"},
+		countColumn("in/out", 1),
+		countColumn("retrying", 0),
+		countColumn("failed", 0),
+		countColumn("unacked", 2),
+		countColumn("consumers", 3),
+	}
+	t := newTable(out, "", columns...)
+	styles := map[string]style{"good": good, "warn": warn, "bad": bad}
 	for _, q := range queues {
-		state, rates := q.State(), "?"
+		state := q.State()
+		rates := "?"
 		if q.Stats != nil {
 			rates = humanize.Rate(q.Stats.In) + "/" + humanize.Rate(q.Stats.Out)
 		}
@@ -122,8 +140,17 @@ func (s *status) printQueues(out io.Writer, queues []overview.Queue) error {
 		if q.Busy.Waiting > 0 {
 			backlog += " + " + humanize.Number(q.Busy.Waiting)
 		}
-		t.row(q.Queue, cell{text: state.Name, style: map[string]style{"good": good, "warn": warn, "bad": bad}[state.Class]}, backlog,
-			describeTrend(q), rates, countIfKnown(q.Retrying, s.journal != nil), humanize.Optional(q.Failed), humanize.Optional(q.Unacknowledged), humanize.Optional(q.Consumers))
+		t.row(
+			q.Queue,
+			cell{text: state.Name, style: styles[state.Class]},
+			backlog,
+			describeTrend(q),
+			rates,
+			countIfKnown(q.Retrying, s.journal != nil),
+			humanize.Optional(q.Failed),
+			humanize.Optional(q.Unacknowledged),
+			humanize.Optional(q.Consumers),
+		)
 	}
 	return t.Flush()
 }
@@ -170,11 +197,14 @@ func (s *status) describeTotals() string {
 // hints returns sentences that say what was left out, and where to look next.
 func (s *status) hints(rows statusRows) (hints []string) {
 	var omitted []string
-	for i, n := range []int{len(s.merged) - rows.problems, len(s.totals.Queues) - rows.queues, len(s.reasons) - rows.reasons} {
+	addOmitted := func(n int, noun string) {
 		if n > 0 {
-			omitted = append(omitted, humanize.Count(n, []string{"problem", "queue", "reason"}[i]))
+			omitted = append(omitted, humanize.Count(n, noun))
 		}
 	}
+	addOmitted(len(s.merged)-rows.problems, "problem")
+	addOmitted(len(s.totals.Queues)-rows.queues, "queue")
+	addOmitted(len(s.reasons)-rows.reasons, "reason")
 	if len(omitted) > 0 {
 		hints = append(hints, "--all adds "+strings.Join(omitted, ", ")+".")
 	}
@@ -182,7 +212,8 @@ func (s *status) hints(rows statusRows) (hints []string) {
 	if len(failed) > 0 && s.Taken.After(s.groups.readAt) {
 		hints = append(hints, "Failed messages were read at "+formatShortTime(s.groups.readAt)+".")
 	}
-	if s.journal == nil && s.Journal == nil && len(s.totals.Queues) > 0 && !s.totals.HidesFailures {
+	lacksJournal := s.journal == nil && s.Journal == nil
+	if lacksJournal && len(s.totals.Queues) > 0 && !s.totals.HidesFailures {
 		hints = append(hints, "Retries, holds and the backlogs of keys need the journal.")
 	}
 	if s.Timers == nil {

@@ -46,21 +46,27 @@ func (r *statusReader) read(ctx context.Context) (*status, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.flags.shortTimeout())
 	defer cancel()
-	r.groups, r.report = readGroups(ctx, r.operator, found.Report, queues), found.Report
+	r.groups = readGroups(ctx, r.operator, found.Report, queues)
+	r.report = found.Report
 	return newStatus(r.operator.Ladder(), found, r.groups, r.onlyQueue), nil
 }
 
 // checkQueue refuses a mistyped queue, which would seem to have no problems.
 func (r *statusReader) checkQueue(ctx context.Context, report *ops.Report) error {
+	if r.onlyQueue == "" {
+		return nil
+	}
 	var known []string
 	for _, q := range report.Queues {
 		known = append(known, q.Queue)
 	}
-	if r.onlyQueue == "" || slices.Contains(known, r.onlyQueue) || slices.Contains(report.Exchanges, r.onlyQueue) || hasFinding(report.Findings, ops.LadderMissing) {
+	isKnown := slices.Contains(known, r.onlyQueue) || slices.Contains(report.Exchanges, r.onlyQueue)
+	if isKnown || hasFinding(report.Findings, ops.LadderMissing) {
 		return nil
 	}
 	if report.Queues != nil {
-		return fmt.Errorf("%w: no queue %q is bound in %s.%s", errUsage, r.onlyQueue, report.Ladder, suggestNames(consumerQueueOf(r.onlyQueue), "Bound queues", known))
+		suggestion := suggestNames(consumerQueueOf(r.onlyQueue), "Bound queues", known)
+		return fmt.Errorf("%w: no queue %q is bound in %s.%s", errUsage, r.onlyQueue, report.Ladder, suggestion)
 	}
 	if text := r.flags.describeIfMissing(ctx, r.operator, r.onlyQueue, nil); text != "" {
 		return fmt.Errorf("%w: %s The status of an exchange needs --management-url", errUsage, text)

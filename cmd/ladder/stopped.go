@@ -35,9 +35,10 @@ func (c *stoppedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed
 		emptyText = "No stopped message matches."
 	}
 	err = queueList[ops.Delayed]{
-		listFlags: listFlags{mostFlag: c.mostFlag}, isFiltered: c.isSet(),
-		matches: func(_ filter, m ops.Delayed) bool { return selection.matches(m) },
-		scan:    func(o *ops.Operator, f func(ops.Delayed) bool) (ops.Scan, error) { return o.ScanStopped(ctx, f) },
+		listFlags:  listFlags{mostFlag: c.mostFlag},
+		isFiltered: c.isSet(),
+		matches:    func(_ filter, m ops.Delayed) bool { return selection.matches(m) },
+		scan:       func(o *ops.Operator, f func(ops.Delayed) bool) (ops.Scan, error) { return o.ScanStopped(ctx, f) },
 		print: func(out io.Writer, list iter.Seq[ops.Delayed]) error {
 			return printDelayed(out, flags, list, emptyText)
 		},
@@ -58,11 +59,12 @@ func (c *stoppedShowCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 		return err
 	}
 	what := "stopped message" + selection.describeOwn()
-	return c.showFirst(ctx, flags, stdio, what, selection.filter, c.isSet(), func(o *ops.Operator, _ filter, yield func(shownMessage) bool) (ops.Scan, error) {
+	scan := func(o *ops.Operator, _ filter, yield func(shownMessage) bool) (ops.Scan, error) {
 		return o.ScanStopped(ctx, func(m ops.Delayed) bool {
 			return !c.matchesID(m.MessageID) || !selection.matches(m) || yield(newShownStopped(m))
 		})
-	})
+	}
+	return c.showFirst(ctx, flags, stdio, what, selection.filter, c.isSet(), scan)
 }
 
 type stoppedReplayCommand struct {
@@ -104,11 +106,17 @@ func (c *stoppedReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdi
 	if c.isSet() {
 		choose = selection.matches
 	}
-	o, verb := c.apply(o.With(flags.intent(selection.describeForJournal(c.appendRate(details...)...), c.Note)), stdio)
+	details = c.appendRate(details...)
+	intent := flags.intent(selection.describeForJournal(details...), c.Note)
+	o, verb := c.apply(o.With(intent), stdio)
 	show, end := startProgress(stdio.err, verb)
-	result, err := o.ReplayStopped(ctx, ops.ReplayStoppedConfig{
-		Now: c.Now, To: optional.OrZero(c.To), DropUserIDs: c.DropUserIDs, Progress: func(r ops.Result) { show(r.Done) },
-	}, choose)
+	config := ops.ReplayStoppedConfig{
+		Now:         c.Now,
+		To:          optional.OrZero(c.To),
+		DropUserIDs: c.DropUserIDs,
+		Progress:    func(r ops.Result) { show(r.Done) },
+	}
+	result, err := o.ReplayStopped(ctx, config, choose)
 	end()
 	selection.reportMisses(stdio.err, err)
 	return reportSelected(stdio, flags, verb, selection.filter, result, err)
@@ -133,10 +141,10 @@ func (c *stoppedDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 	defer o.Close()
 	what := fmt.Sprintf("Delete all stopped messages of %s%s", l, selection)
 	o = o.With(flags.intent(selection.describeForJournal(), c.Note))
-	err = confirmAndDrop(ctx, flags, stdio, c.dropFlags, what, "stopped", selection.filter, !c.isSet(), selection.matches, o,
-		func(ctx context.Context, o *ops.Operator, reason string, choose func(ops.Delayed) bool) (ops.Result, error) {
-			return o.DropStopped(ctx, reason, choose)
-		})
+	drop := func(ctx context.Context, o *ops.Operator, reason string, choose func(ops.Delayed) bool) (ops.Result, error) {
+		return o.DropStopped(ctx, reason, choose)
+	}
+	err = confirmAndDrop(ctx, flags, stdio, c.dropFlags, what, "stopped", selection.filter, !c.isSet(), selection.matches, o, drop)
 	selection.reportMisses(stdio.err, err)
 	return err
 }

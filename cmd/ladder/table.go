@@ -114,11 +114,13 @@ func (t *table) printFitted() error {
 			}
 			text := cmp.Or(shortened[i][c.text], c.text)
 			if t.columns[i].isWhole && text != c.text {
-				text, below = "", append(below, c)
+				text = ""
+				below = append(below, c)
 			}
 			texts = append(texts, t.columns[i].format(t.screen, cell{text: text, style: c.style}, widths[i]))
 		}
-		fmt.Fprintln(&lines, strings.TrimRight(t.indent+strings.Join(texts, strings.Repeat(" ", columnGap)), " "))
+		line := t.indent + strings.Join(texts, strings.Repeat(" ", columnGap))
+		fmt.Fprintln(&lines, strings.TrimRight(line, " "))
 		for _, c := range below {
 			printWrapped(redirect(t.out, &lines), t.indent+"  ", t.indent+"  ", c)
 		}
@@ -131,7 +133,7 @@ func (t *table) printFitted() error {
 // look the same, it shortens them again, and keeps the word in which they first differ.
 func (t *table) shortenColumn(i, width int) map[string]string {
 	const maxKeptWords = 3
-	short, kept := map[string]string{}, map[string][]textRange{}
+	short := map[string]string{}
 	for _, row := range t.rows {
 		switch {
 		case i >= len(row) || short[row[i].text] != "":
@@ -141,6 +143,7 @@ func (t *table) shortenColumn(i, width int) map[string]string {
 			short[row[i].text] = truncateError(row[i].text, width)
 		}
 	}
+	kept := map[string][]textRange{}
 	for range maxKeptWords {
 		alike := map[string][]string{}
 		for text, s := range short {
@@ -212,7 +215,10 @@ func fitColumns(columns []column, whole []int, available int) []int {
 func highestColumn(widths []int, rank func(i int) int) int {
 	highest := -1
 	for i, width := range widths {
-		if width > 0 && (highest < 0 || rank(i) >= rank(highest)) {
+		if width <= 0 {
+			continue
+		}
+		if highest < 0 || rank(i) >= rank(highest) {
 			highest = i
 		}
 	}
@@ -232,7 +238,8 @@ func rowWidth(widths []int) (sum int) {
 // writes emptyText instead.
 func writeTable[T any](out io.Writer, list iter.Seq[T], emptyText string, columns []column, row func(T) []any) error {
 	const rowsPerFlush = 10_000 // a table keeps its rows in memory until it is flushed
-	t, rows := newTable(out, "", columns...), 0
+	t := newTable(out, "", columns...)
+	rows := 0
 	for value := range list {
 		if rows > 0 && rows%rowsPerFlush == 0 {
 			if err := t.Flush(); err != nil {

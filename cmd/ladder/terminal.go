@@ -90,7 +90,14 @@ func pluralize(n int, what string) string {
 // display. A terminal gets a progress bar, and other outputs get at most one line a second.
 func startProgress(out io.Writer, verb string) (show func(done int), end func()) {
 	if isTerminal(out) {
-		bar := progressbar.NewOptions(-1, progressbar.OptionSetWriter(unescaped(out)), progressbar.OptionSetDescription(verb), progressbar.OptionShowCount(), progressbar.OptionClearOnFinish())
+		const unknownTotal = -1
+		bar := progressbar.NewOptions(
+			unknownTotal,
+			progressbar.OptionSetWriter(unescaped(out)),
+			progressbar.OptionSetDescription(verb),
+			progressbar.OptionShowCount(),
+			progressbar.OptionClearOnFinish(),
+		)
 		return func(done int) { _ = bar.Set(done) }, func() { _ = bar.Finish() }
 	}
 	var last time.Time

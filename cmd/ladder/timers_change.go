@@ -88,9 +88,11 @@ func (s *timerSelection) reportVerdict(ctx context.Context, flags *ladderFlags, 
 	outcome := timersOutcome{text: successText, json: map[string]any{"verdict": verdict}}
 	switch verdict {
 	case timer.TooLate:
-		outcome.text, outcome.failed = "It is too late. The message is being sent, or has already arrived.", true
+		outcome.text = "It is too late. The message is being sent, or has already arrived."
+		outcome.failed = true
 	case timer.Absent:
-		outcome.text, outcome.failed = "There is no such timer. It was sent or cancelled, or never existed.", true
+		outcome.text = "There is no such timer. It was sent or cancelled, or never existed."
+		outcome.failed = true
 		defer printSchedulesHint(ctx, flags, stdio, s.Destination, timer.ListOptions{Prefix: *s.Key})
 	default:
 	}
@@ -113,7 +115,8 @@ type prefixChanges struct {
 // outcome describes the changes. aboutUnsendable says what became of the unsendable timers.
 func (c prefixChanges) outcome(verb, aboutUnsendable string) timersOutcome {
 	if c.Changed+c.TooLate == 0 {
-		return timersOutcome{"There are no such timers. They were sent or cancelled, or never existed.", c, true}
+		const text = "There are no such timers. They were sent or cancelled, or never existed."
+		return timersOutcome{text: text, json: c, failed: true}
 	}
 	o := timersOutcome{text: fmt.Sprintf("%s %s.", verb, pluralize(c.Changed, "timer")), json: c}
 	if inFlight := c.TooLate - c.Unsendable; inFlight > 0 {
@@ -175,17 +178,25 @@ func (c *timersCancelCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 	// Several timers can share the key. Even if the verdict is TooLate, Cancel has deleted the
 	// waiting and the unsendable timers, so the journal (the audit log) must record the action.
 	hadIdleTimer := slices.ContainsFunc(before, func(e timer.Entry) bool { return e.Attempts == 0 || e.Unsendable })
-	if verdict == timer.Cancelled || verdict == timer.TooLate && hadIdleTimer {
-		defer flags.recordTimersAction(ctx, timersAction{"cancel timers", c.describeKey(), c.Note, 1})
+	deletedAnyway := verdict == timer.TooLate && hadIdleTimer
+	if verdict == timer.Cancelled || deletedAnyway {
+		action := timersAction{kind: "cancel timers", filter: c.describeKey(), note: c.Note, count: 1}
+		defer flags.recordTimersAction(ctx, action)
 	}
 	if deleted {
-		return timersOutcome{text: "The unsendable timer is deleted. An earlier attempt may have delivered its message.", json: unsendableVerdictJSON()}.print(flags, stdio)
+		const text = "The unsendable timer is deleted. An earlier attempt may have delivered its message."
+		return timersOutcome{text: text, json: unsendableVerdictJSON()}.print(flags, stdio)
 	}
 	return c.reportVerdict(ctx, flags, stdio, verdict, "The timer is cancelled. Its message will not be sent.")
 }
 
 func (c *timersCancelCommand) cancelAll(ctx context.Context, flags *ladderFlags, stdio streams) error {
-	prompt := confirmPrompt{action: "Cancel " + c.describePrefix(), summarize: c.countFunc(flags), answer: "cancel", skip: c.Yes}
+	prompt := confirmPrompt{
+		action:    "Cancel " + c.describePrefix(),
+		summarize: c.countFunc(flags),
+		answer:    "cancel",
+		skip:      c.Yes,
+	}
 	if err := prompt.askAboutTimers(ctx, flags, stdio); err != nil {
 		return err
 	}
@@ -203,7 +214,12 @@ func (c *timersCancelCommand) cancelAll(ctx context.Context, flags *ladderFlags,
 		return err
 	}
 	defer printSchedulesHint(ctx, flags, stdio, c.Destination, timer.ListOptions{Prefix: *c.Prefix})
-	defer flags.recordTimersAction(ctx, timersAction{"cancel timers", c.describePrefix(), c.Note, changes.Changed + changes.Unsendable})
+	defer flags.recordTimersAction(ctx, timersAction{
+		kind:   "cancel timers",
+		filter: c.describePrefix(),
+		note:   c.Note,
+		count:  changes.Changed + changes.Unsendable,
+	})
 	deleted := fmt.Sprintf("Deleted %s that an earlier attempt may have delivered.", pluralize(changes.Unsendable, "unsendable timer"))
 	return changes.outcome("Cancelled", deleted).print(flags, stdio)
 }
@@ -267,14 +283,23 @@ func (c *timersMoveCommand) Run(ctx context.Context, flags *ladderFlags, stdio s
 	case err != nil:
 		return err
 	case verdict == timer.Moved:
-		defer flags.recordTimersAction(ctx, timersAction{"move timers", c.describeKey() + ", to " + due.Local().Format(commandline.WithOffset), c.Note, 1})
+		defer flags.recordTimersAction(ctx, timersAction{
+			kind:   "move timers",
+			filter: c.describeKey() + ", to " + due.Local().Format(commandline.WithOffset),
+			note:   c.Note,
+			count:  1,
+		})
 	case slices.ContainsFunc(unmoved, isUnsendable):
-		return timersOutcome{"The timer is unsendable, and was not moved. " + resendHint, unsendableVerdictJSON(), true}.print(flags, stdio)
+		text := "The timer is unsendable, and was not moved. " + resendHint
+		outcome := timersOutcome{text: text, json: unsendableVerdictJSON(), failed: true}
+		return outcome.print(flags, stdio)
 	case len(unmoved) == 1 && unmoved[0].Attempts == 0:
 		const text = `The timer waits for another attempt, and was not moved. Until a relay takes it, you can cancel it or schedule it again.`
-		return timersOutcome{text, map[string]any{"verdict": verdict}, true}.print(flags, stdio)
+		outcome := timersOutcome{text: text, json: map[string]any{"verdict": verdict}, failed: true}
+		return outcome.print(flags, stdio)
 	}
-	return c.reportVerdict(ctx, flags, stdio, verdict, fmt.Sprintf("The timer is due at %s, %s.", due.Local().Format(time.DateTime), commandline.FromNow(due.Sub(now))))
+	successText := fmt.Sprintf("The timer is due at %s, %s.", due.Local().Format(time.DateTime), commandline.FromNow(due.Sub(now)))
+	return c.reportVerdict(ctx, flags, stdio, verdict, successText)
 }
 
 const resendHint = `Use "ladder timers resend" to try again now, or "ladder timers schedule" for a new time.`
@@ -288,7 +313,12 @@ func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, std
 	if by < 0 {
 		direction = "earlier, and send those at once that are then due"
 	}
-	prompt := confirmPrompt{action: fmt.Sprintf("Make %s due %s %s", c.describePrefix(), formatDuration(by.Abs()), direction), summarize: c.countFunc(flags), answer: "move", skip: c.Yes}
+	prompt := confirmPrompt{
+		action:    fmt.Sprintf("Make %s due %s %s", c.describePrefix(), formatDuration(by.Abs()), direction),
+		summarize: c.countFunc(flags),
+		answer:    "move",
+		skip:      c.Yes,
+	}
 	if err := prompt.askAboutTimers(ctx, flags, stdio); err != nil {
 		return err
 	}
@@ -306,8 +336,14 @@ func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, std
 		return err
 	}
 	defer printSchedulesHint(ctx, flags, stdio, c.Destination, timer.ListOptions{Prefix: *c.Prefix})
-	defer flags.recordTimersAction(ctx, timersAction{"move timers", c.describePrefix() + ", by " + formatDuration(by), c.Note, changes.Changed})
-	outcome := changes.outcome("Moved", fmt.Sprintf("%s did not move. %s", pluralize(changes.Unsendable, "unsendable timer"), resendHint))
+	defer flags.recordTimersAction(ctx, timersAction{
+		kind:   "move timers",
+		filter: c.describePrefix() + ", by " + formatDuration(by),
+		note:   c.Note,
+		count:  changes.Changed,
+	})
+	aboutUnsendable := fmt.Sprintf("%s did not move. %s", pluralize(changes.Unsendable, "unsendable timer"), resendHint)
+	outcome := changes.outcome("Moved", aboutUnsendable)
 	outcome.failed = outcome.failed || changes.Unsendable > 0
 	return outcome.print(flags, stdio)
 }
@@ -354,10 +390,12 @@ func (c *timersResendCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 	if c.Prefix != nil {
 		selected += fmt.Sprintf(" whose keys begin with %q", *c.Prefix)
 	}
-	defer flags.recordTimersAction(ctx, timersAction{"resend timers", selected, c.Note, n})
+	action := timersAction{kind: "resend timers", filter: selected, note: c.Note, count: n}
+	defer flags.recordTimersAction(ctx, action)
 	text := fmt.Sprintf(`Relays will try %s again. "ladder timers list --until 0s" shows those that fail again.`, pluralize(n, "timer"))
 	if n == 0 {
 		text = fmt.Sprintf("There are no such unsendable timers for %s.", c.Destination)
 	}
-	return timersOutcome{text, map[string]int{"resent": n}, n == 0}.print(flags, stdio)
+	outcome := timersOutcome{text: text, json: map[string]int{"resent": n}, failed: n == 0}
+	return outcome.print(flags, stdio)
 }

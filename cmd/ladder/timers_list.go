@@ -83,9 +83,12 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	var backingOff []string // the destinations that have timers with a long wait for another attempt
 	options := timer.ListOptions{Prefix: c.Prefix, Contains: optional.OrZero(c.Search), Unsendable: c.Unsendable}
 	list := pagedList[timer.Entry, listedTimer]{
-		pluralNoun: "timers", destination: c.Destination, options: options, limit: limit,
-		fetchPage: (*timer.Timers).List,
-		key:       func(e timer.Entry) string { return e.Key },
+		pluralNoun:  "timers",
+		destination: c.Destination,
+		options:     options,
+		limit:       limit,
+		fetchPage:   (*timer.Timers).List,
+		key:         func(e timer.Entry) string { return e.Key },
 		row: func(destination string, e timer.Entry) listedTimer {
 			if zone, _ := e.Due.Local().Zone(); !slices.Contains(zones, zone) {
 				zones = append(zones, zone)
@@ -117,7 +120,7 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	if err == nil && c.hasPeriod() {
 		err = printTotal(ctx, flags, stdio, filter)
 	}
-	if err == nil && len(zones) > 0 && !flags.wantsJSON() && !flags.wantsCSV() {
+	if err == nil && len(zones) > 0 && !flags.isForProgram() {
 		printProse(stdio.err, fmt.Sprintf("Times are in this machine's zone (%s).", strings.Join(zones, ", ")))
 	}
 	switch {
@@ -138,14 +141,17 @@ func (c *timersListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 		return writeJSONList(out, list, func(e listedTimer) listedTimer { return e })
 	case flags.wantsCSV():
 		heading := []string{"destination", "key", "due", "due_zone", "message_id", "attempts", "error", "unsendable"}
-		return sheet.WriteAll(sheet.New(unescaped(out), heading, func(e listedTimer) []string {
+		record := func(e listedTimer) []string {
 			due, zone := sheet.Time(e.Due, time.Local)
 			return []string{e.Destination, e.Key, due, zone, e.MessageID, strconv.Itoa(e.Attempts), e.Error, strconv.FormatBool(e.Unsendable)}
-		}), list)
+		}
+		return sheet.WriteAll(sheet.New(unescaped(out), heading, record), list)
 	}
-	emptyText, firstColumn := fmt.Sprintf("There are no such timers for %s.", c.Destination), 1 // omit the column "destination"
+	emptyText := fmt.Sprintf("There are no such timers for %s.", c.Destination)
+	firstColumn := 1 // omit the column "destination"
 	if c.Destination == "" {
-		emptyText, firstColumn = "There are no such timers.", 0
+		emptyText = "There are no such timers."
+		firstColumn = 0
 	}
 	columns := []column{
 		nameColumn("destination", 0),
@@ -162,9 +168,13 @@ func (c *timersListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 	return writeTable(out, list, emptyText, columns[firstColumn:], func(e listedTimer) []any {
 		failure := errorCell(e.Error)
 		if e.Unsendable {
-			failure.text, failure.short = "unsendable: "+failure.text, "unsendable: "+failure.short
+			failure.text = "unsendable: " + failure.text
+			failure.short = "unsendable: " + failure.short
 		}
-		return []any{e.Destination, e.Key, timeCell(e.Due), commandline.FromNow(time.Until(e.Due)), e.MessageID, e.Attempts, failure, e.body}[firstColumn:len(columns)]
+		due := timeCell(e.Due)
+		when := commandline.FromNow(time.Until(e.Due))
+		cells := []any{e.Destination, e.Key, due, when, e.MessageID, e.Attempts, failure, e.body}
+		return cells[firstColumn:len(columns)]
 	})
 }
 
@@ -176,7 +186,9 @@ func listDestinations(ctx context.Context, flags *ladderFlags, stdio streams) er
 	case flags.wantsJSON():
 		return writeJSON(stdio.out, destinations)
 	case flags.wantsCSV():
-		return sheet.WriteAll(sheet.New(unescaped(stdio.out), []string{"destination"}, func(d string) []string { return []string{d} }), slices.Values(destinations))
+		record := func(d string) []string { return []string{d} }
+		writer := sheet.New(unescaped(stdio.out), []string{"destination"}, record)
+		return sheet.WriteAll(writer, slices.Values(destinations))
 	case len(destinations) == 0:
 		_, err = fmt.Fprintln(stdio.out, "There are no timers.")
 		return err
@@ -192,8 +204,14 @@ func (c *timersListCommand) filter() (filter timer.Filter, err error) {
 	if err := (filterFlags{Since: c.Since, Until: c.Until}).check(); err != nil {
 		return filter, err
 	}
-	filter = timer.Filter{Destination: c.Destination, Prefix: c.Prefix, Contains: optional.OrZero(c.Search), Unsendable: c.Unsendable}
-	filter.Since, filter.Until, err = commandline.ParseComingPeriod(strings.Join(c.Since, ""), strings.Join(c.Until, ""), time.Local, time.Now())
+	filter = timer.Filter{
+		Destination: c.Destination,
+		Prefix:      c.Prefix,
+		Contains:    optional.OrZero(c.Search),
+		Unsendable:  c.Unsendable,
+	}
+	since, until := strings.Join(c.Since, ""), strings.Join(c.Until, "")
+	filter.Since, filter.Until, err = commandline.ParseComingPeriod(since, until, time.Local, time.Now())
 	if err != nil {
 		return filter, fmt.Errorf("%w: --%w", errUsage, err)
 	}

@@ -70,11 +70,13 @@ func (l pagedList[E, Row]) show(stdio streams, read func(yield func(Row) bool) (
 // read yields up to l.limit rows. Each page has its own connection and --timeout, so that blocked
 // output, as with a pager, does not cause a timeout.
 func (l pagedList[E, Row]) read(ctx context.Context, flags *ladderFlags, destinations []string, yield func(Row) bool) (more bool, err error) {
-	left, cursor := l.limit, &listCursor{destinations: destinations}
+	left := l.limit
+	cursor := &listCursor{destinations: destinations}
 	for len(cursor.destinations) > 0 {
 		var page []destinationEntry[E]
 		err := flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
-			page, err = l.nextPage(ctx, timers, db, cursor, min(left, timersPageSize-1)+1) // one extra row reveals whether the list goes on
+			size := min(left, timersPageSize-1) + 1 // one extra row reveals whether the list goes on
+			page, err = l.nextPage(ctx, timers, db, cursor, size)
 			return err
 		})
 		if err != nil {
@@ -105,7 +107,8 @@ type destinationEntry[E any] struct {
 func (l pagedList[E, Row]) nextPage(ctx context.Context, timers *timer.Timers, db timer.DB, cursor *listCursor, size int) (page []destinationEntry[E], err error) {
 	options := l.options
 	for _, destination := range cursor.destinations[:min(len(cursor.destinations), destinationsPerPage)] {
-		options.After, options.Limit = cursor.afterKey, size-len(page)
+		options.After = cursor.afterKey
+		options.Limit = size - len(page)
 		entries, err := l.fetchPage(timers, ctx, db, destination, options)
 		if err != nil {
 			return nil, err
@@ -117,7 +120,8 @@ func (l pagedList[E, Row]) nextPage(ctx context.Context, timers *timer.Timers, d
 			cursor.afterKey = l.key(entries[len(entries)-1])
 			break
 		}
-		cursor.destinations, cursor.afterKey = cursor.destinations[1:], ""
+		cursor.destinations = cursor.destinations[1:]
+		cursor.afterKey = ""
 	}
 	return page, nil
 }

@@ -87,15 +87,21 @@ func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, std
 	if replaced > 0 {
 		stored += ", replacing " + pluralize(replaced, "existing timer")
 	}
-	defer flags.recordTimersAction(ctx, timersAction{"schedule timers", stored, c.Note, len(results) - kept})
-	text := fmt.Sprintf("Scheduled %s for %s.", pluralize(len(results)-kept, "timer"), c.Destination)
+	scheduled := len(results) - kept
+	action := timersAction{kind: "schedule timers", filter: stored, note: c.Note, count: scheduled}
+	defer flags.recordTimersAction(ctx, action)
+	text := fmt.Sprintf("Scheduled %s for %s.", pluralize(scheduled, "timer"), c.Destination)
 	if replaced > 0 {
 		text += fmt.Sprintf(" Replaced %s.", pluralize(replaced, "existing timer"))
 	}
 	if kept > 0 {
 		text += fmt.Sprintf(" Kept %s.", pluralize(kept, "existing timer"))
 	}
-	return timersOutcome{text: text, json: map[string]int{"scheduled": len(results) - kept, "replaced": replaced, "kept": kept}}.print(flags, stdio)
+	outcome := timersOutcome{
+		text: text,
+		json: map[string]int{"scheduled": scheduled, "replaced": replaced, "kept": kept},
+	}
+	return outcome.print(flags, stdio)
 }
 
 // warnOfNewDestination is called for a destination that had no timers. If the destination has no
@@ -135,8 +141,13 @@ func (c *timersScheduleCommand) read(ctx context.Context, in io.Reader) ([]timer
 			return fmt.Errorf("the input must have at most %d timers: split it", timer.MaxBatch)
 		}
 		t := timer.Timer{
-			Destination: c.Destination, Key: line.Key, Delay: line.Delay, At: line.At,
-			ContentType: line.ContentType, Headers: line.Headers, Body: line.Body,
+			Destination: c.Destination,
+			Key:         line.Key,
+			Delay:       line.Delay,
+			At:          line.At,
+			ContentType: line.ContentType,
+			Headers:     line.Headers,
+			Body:        line.Body,
 		}
 		err := checkTimer(ctx, checker, t)
 		t.IfAbsent = c.IfAbsent

@@ -24,7 +24,10 @@ Examples:
 }
 
 func (c *verifyCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
-	o, _, err := flags.operator(func(config *ops.Config) { config.Destinations, config.Exchanges = c.Destinations, c.Exchange })
+	o, _, err := flags.operator(func(config *ops.Config) {
+		config.Destinations = c.Destinations
+		config.Exchanges = c.Exchange
+	})
 	if err != nil {
 		return err
 	}
@@ -39,7 +42,13 @@ func (c *verifyCommand) Run(ctx context.Context, flags *ladderFlags, stdio strea
 	}
 	bad := report.Has(atLeast)
 	if flags.wantsJSON() {
-		if err := writeJSON(stdio.out, map[string]any{"ok": !bad, "findings": report.Findings, "unseen": report.Unseen, "notes": report.Notes}); err != nil {
+		err := writeJSON(stdio.out, map[string]any{
+			"ok":       !bad,
+			"findings": report.Findings,
+			"unseen":   report.Unseen,
+			"notes":    report.Notes,
+		})
+		if err != nil {
 			return err
 		}
 	} else {

@@ -31,7 +31,8 @@ func (line *commandLine) warnings(parsed *kong.Context, files configCache) []str
 	settings, _ := parseConfig(text) // an invalid file would already have ended the command
 	all := slices.Concat(unknownVariableWarnings(parsed, variables), variableWarnings(parsed, variables, settings), flagWarnings(parsed))
 	isConfig := func(flag *kong.Flag) bool { return flag.Name == "config" }
-	if !exists && (variables["LADDER_CONFIG"] != "" || slices.ContainsFunc(explicitFlags(parsed), isConfig)) {
+	isRequested := variables["LADDER_CONFIG"] != "" || slices.ContainsFunc(explicitFlags(parsed), isConfig)
+	if isRequested && !exists {
 		all = append(all, path+" does not exist, so no file is read")
 	}
 	for _, key := range sortedKeys(settings) {
@@ -77,7 +78,8 @@ func unknownVariableWarnings(parsed *kong.Context, variables map[string]string) 
 		return next(nil)
 	})
 	for _, name := range sortedKeys(variables) {
-		if strings.HasPrefix(strings.ToUpper(name), "LADDER_") && !slices.Contains(known, name) && !kubernetesVariablePattern.MatchString(name) {
+		hasOurPrefix := strings.HasPrefix(strings.ToUpper(name), "LADDER_")
+		if hasOurPrefix && !slices.Contains(known, name) && !kubernetesVariablePattern.MatchString(name) {
 			all = append(all, fmt.Sprintf("the variable %.100q has no effect: `ladder help settings` shows the names", name))
 		}
 	}
@@ -88,12 +90,18 @@ func unknownVariableWarnings(parsed *kong.Context, variables map[string]string) 
 // contain stray quotes or a line ending, typically from a .env file.
 func variableWarnings(parsed *kong.Context, variables map[string]string, settings map[string]setting) (all []string) {
 	explicit := explicitFlags(parsed)
+	isUnset := func(name string) bool {
+		_, ok := variables[name]
+		return !ok
+	}
 	for _, flag := range parsed.Flags() {
-		set := slices.DeleteFunc(slices.Clone(flag.Envs), func(name string) bool { _, ok := variables[name]; return !ok })
+		set := slices.DeleteFunc(slices.Clone(flag.Envs), isUnset)
 		if len(set) == 0 || slices.Contains(explicit, flag) {
 			continue
 		}
-		switch name, value, other := set[0], variables[set[0]], set[len(set)-1]; {
+		name, other := set[0], set[len(set)-1]
+		value := variables[name]
+		switch {
 		case variables[other] != value && variables[other] != "":
 			all = append(all, fmt.Sprintf("%s has no effect, because %s is set too", other, name))
 		case value == "" && settings[flag.Name].value != nil:
@@ -112,9 +120,10 @@ func flagWarnings(parsed *kong.Context) (all []string) {
 	explicit := explicitFlags(parsed)
 	for _, flag := range parsed.Flags() {
 		first := slices.Index(explicit, flag)
-		switch {
 		// The library replaces a zero value with its own default, which equals the flag's default.
-		case (flag.Name == "schema" || flag.Name == "tolerance") && flag.Target.IsZero():
+		zeroMeansDefault := flag.Name == "schema" || flag.Name == "tolerance"
+		switch {
+		case zeroMeansDefault && flag.Target.IsZero():
 			all = append(all, fmt.Sprintf("--%s is empty or zero, so it has its default, %s", flag.Name, flag.Default))
 		case first < 0 || slices.Contains(parsed.Model.Flags, flag):
 		case isEmpty(flag) && !flag.HasDefault && !flag.Required:
@@ -138,5 +147,6 @@ func explicitFlags(parsed *kong.Context) (all []*kong.Flag) {
 
 func isEmpty(flag *kong.Flag) bool {
 	kind := flag.Target.Kind()
-	return (kind == reflect.String || kind == reflect.Slice) && flag.Target.Len() == 0
+	hasLength := kind == reflect.String || kind == reflect.Slice
+	return hasLength && flag.Target.Len() == 0
 }

@@ -62,14 +62,18 @@ func truncateAround(text string, width int, parts []textRange) string {
 		var pieces []string
 		end := parts[0].from
 		for _, s := range parts {
-			pieces = append(pieces, truncate(text[end:max(end, s.from)], 1), text[max(end, s.from):max(end, s.to)])
-			end = max(end, s.to)
+			from, to := max(end, s.from), max(end, s.to)
+			gap := truncate(text[end:from], 1)
+			pieces = append(pieces, gap, text[from:to])
+			end = to
 		}
 		kept := strings.Join(pieces, "")
 		if room := width - uniseg.StringWidth(kept); room >= 2 {
 			tail := text[end:]
-			kept = truncate(text[:parts[0].from], max((room+1)/2, room-uniseg.StringWidth(tail))) + kept
-			if room = width - uniseg.StringWidth(kept); uniseg.StringWidth(tail) > room {
+			headWidth := max((room+1)/2, room-uniseg.StringWidth(tail))
+			kept = truncate(text[:parts[0].from], headWidth) + kept
+			room = width - uniseg.StringWidth(kept)
+			if uniseg.StringWidth(tail) > room {
 				tail = "…" + lastColumns(tail, room-1)
 			}
 			return truncate(kept+tail, width) // characters can join into a wider one
@@ -110,7 +114,11 @@ var (
 // A `command` stays whole even if it is too wide, so that the user can copy it.
 func wrap(text string, width, laterWidth int) (lines []string) {
 	start := 0
-	breakAt := func(end int) { lines, start, width = append(lines, text[start:end]), end, laterWidth }
+	breakAt := func(end int) {
+		lines = append(lines, text[start:end])
+		start = end
+		width = laterWidth
+	}
 	for _, word := range wordPattern.FindAllStringIndex(text, -1) {
 		if word[0] > start && uniseg.StringWidth(text[start:word[1]]) > width {
 			breakAt(word[0])
@@ -118,8 +126,10 @@ func wrap(text string, width, laterWidth int) (lines []string) {
 		if commandPattern.MatchString(text[word[0]:word[1]]) {
 			continue
 		}
-		for head, rest := splitAtWidth(text[start:word[1]], width); head != "" && rest != ""; head, rest = splitAtWidth(rest, width) {
+		head, rest := splitAtWidth(text[start:word[1]], width)
+		for head != "" && rest != "" {
 			breakAt(start + len(head))
+			head, rest = splitAtWidth(rest, width)
 		}
 	}
 	return append(lines, text[start:])
@@ -133,24 +143,30 @@ func printWrapped(out io.Writer, indent, hanging string, parts ...cell) {
 	for i, part := range parts {
 		texts[i] = s.textOf(part)
 	}
-	indent, hanging = escapeControls(indent, ""), escapeControls(hanging, "")
+	indent = escapeControls(indent, "")
+	hanging = escapeControls(hanging, "")
 	if !s.isTerminal() {
 		fmt.Fprintln(out, indent+strings.Join(texts, ""))
 		return
 	}
+	width := s.width - uniseg.StringWidth(indent)
+	laterWidth := s.width - uniseg.StringWidth(hanging)
 	offset := 0 // of the line in the paragraph
-	for _, line := range wrap(strings.Join(texts, ""), s.width-uniseg.StringWidth(indent), s.width-uniseg.StringWidth(hanging)) {
+	for _, line := range wrap(strings.Join(texts, ""), width, laterWidth) {
 		var painted strings.Builder
-		from, to := offset, offset+len(strings.TrimRight(line, " "))
+		from := offset
+		to := offset + len(strings.TrimRight(line, " "))
 		for i, part := range parts {
 			text := texts[i]
 			if from < len(text) && to > 0 {
 				painted.WriteString(s.paint(text[max(from, 0):min(to, len(text))], part.style))
 			}
-			from, to = from-len(text), to-len(text)
+			from -= len(text)
+			to -= len(text)
 		}
 		fmt.Fprintln(unescaped(out), indent+painted.String())
-		indent, offset = hanging, offset+len(line)
+		indent = hanging
+		offset += len(line)
 	}
 }
 
