@@ -36,8 +36,12 @@ type addPage struct {
 // showAddForm shows the form. After a failed POST, the form keeps the user's input.
 func (h *handler) showAddForm(r *request) (_ any, err error) {
 	page := &addPage{
-		Destination: r.Form.Get("destination"), Lines: r.PostForm.Get("lines"), KeepExisting: r.PostForm.Has("keep"),
-		MayChange: r.mayChange, Example: timerlines.Example, MaxMiB: maxPastedMiB,
+		Destination:  r.Form.Get("destination"),
+		Lines:        r.PostForm.Get("lines"),
+		KeepExisting: r.PostForm.Has("keep"),
+		MayChange:    r.mayChange,
+		Example:      timerlines.Example,
+		MaxMiB:       maxPastedMiB,
 	}
 	if !page.MayChange {
 		return page, nil
@@ -100,11 +104,19 @@ func parseTimerLines(form url.Values) (all []timer.Timer, lines []int, err error
 	if err != nil {
 		return nil, nil, err
 	}
-	err = timerlines.Read(strings.NewReader(form.Get("lines")), maxPastedMiB<<20, time.Now().In(zone), func(t timerlines.Timer) error {
+	text := strings.NewReader(form.Get("lines"))
+	now := time.Now().In(zone)
+	err = timerlines.Read(text, maxPastedMiB<<20, now, func(t timerlines.Timer) error {
 		lines = append(lines, t.Line)
 		all = append(all, timer.Timer{
-			Destination: form.Get("destination"), Key: t.Key, Delay: t.Delay, At: t.At,
-			ContentType: t.ContentType, Headers: t.Headers, Body: t.Body, IfAbsent: form.Has("keep"),
+			Destination: form.Get("destination"),
+			Key:         t.Key,
+			Delay:       t.Delay,
+			At:          t.At,
+			ContentType: t.ContentType,
+			Headers:     t.Headers,
+			Body:        t.Body,
+			IfAbsent:    form.Has("keep"),
 		})
 		return nil
 	})

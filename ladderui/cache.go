@@ -68,10 +68,14 @@ func (c *cache[T]) pickEntry(ctx context.Context, tasks *backgroundTasks, maxAge
 	defer c.mu.Unlock()
 	var took, age time.Duration
 	if c.last != nil {
-		took, age = c.last.finishedAt.Sub(c.last.startedAt), time.Since(c.last.finishedAt)
+		took = c.last.finishedAt.Sub(c.last.startedAt)
+		age = time.Since(c.last.finishedAt)
+		if age < time.Second {
+			return c.last
+		}
 		// Reuse a value for four times as long as it took to load. However often a page polls, at
 		// most a fifth of the time is then spent loading.
-		if age < time.Second || c.last.err == nil && age < min(4*took, maxAge) {
+		if c.last.err == nil && age < min(4*took, maxAge) {
 			return c.last
 		}
 	}
@@ -93,7 +97,8 @@ func (c *cache[T]) fill(ctx context.Context, entry *cacheEntry[T], load func(con
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.loading == entry {
-		c.last, c.loading = entry, nil
+		c.last = entry
+		c.loading = nil
 	}
 }
 

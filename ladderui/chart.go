@@ -167,10 +167,17 @@ type sparkline []int
 
 // Points returns the points of an SVG polyline in a view box of 100 by 20.
 func (s sparkline) Points() string {
+	const (
+		width    = 100
+		baseline = 19 // the y of the value 0
+		maxRise  = 18 // from the baseline to the top of the scale
+	)
 	var points []string
 	top := max(10, slices.Max(s)) // a scale of at least 10 keeps a single message from looking like a spike
+	steps := max(1, len(s)-1)
 	for i, n := range s {
-		x, y := 100*float64(i)/float64(max(1, len(s)-1)), 19-18*float64(n)/float64(top)
+		x := width * float64(i) / float64(steps)
+		y := baseline - maxRise*float64(n)/float64(top)
 		points = append(points, strconv.FormatFloat(x, 'f', 1, 64)+","+strconv.FormatFloat(y, 'f', 1, 64))
 	}
 	return strings.Join(points, " ")
@@ -178,7 +185,10 @@ func (s sparkline) Points() string {
 
 // Text describes the line for tooltips and screen readers.
 func (s sparkline) Text() string {
-	return "from " + humanize.Number(s[0]) + " to " + humanize.Number(s[len(s)-1]) + ", at most " + humanize.Number(slices.Max(s))
+	first := humanize.Number(s[0])
+	last := humanize.Number(s[len(s)-1])
+	peak := humanize.Number(slices.Max(s))
+	return "from " + first + " to " + last + ", at most " + peak
 }
 
 // A period is the time range of a page's charts, such as the last hour.
@@ -243,7 +253,8 @@ type tab struct {
 // tabs returns a tab for each period. The name-value pairs are the page's other URL parameters.
 func (p period) tabs(page string, pairs ...string) (all []tab) {
 	for _, other := range periods {
-		all = append(all, tab{other.Title, pageURL(page, append([]string{"period", other.Name}, pairs...)...), other == p})
+		params := append([]string{"period", other.Name}, pairs...)
+		all = append(all, tab{Title: other.Title, Link: pageURL(page, params...), Current: other == p})
 	}
 	return all
 }

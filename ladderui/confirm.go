@@ -66,7 +66,14 @@ func (h *handler) showConfirm(r *request) (any, error) {
 	}
 	defer unlock()
 	typed := func(name string) string { return strings.TrimSpace(r.FormValue(name)) }
-	p := &confirmPage{Queue: q, Verb: typed("do"), CheckedKeys: r.Form["id"], To: typed("to"), Rate: typed("rate"), Note: typed("note")}
+	p := &confirmPage{
+		Queue:       q,
+		Verb:        typed("do"),
+		CheckedKeys: r.Form["id"],
+		To:          typed("to"),
+		Rate:        typed("rate"),
+		Note:        typed("note"),
+	}
 	if p.Verb != verbReplay && p.Verb != verbDrop {
 		return nil, fmt.Errorf("nothing was done: the action is %.100q: must be replay or drop", p.Verb)
 	}
@@ -107,7 +114,9 @@ func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (e
 		ctx = detached
 	}
 	whole := len(p.CheckedKeys) == 0
-	all, read, progress := overview.GroupSet{}, 0, r.progressCounter("Counted")
+	all := overview.GroupSet{}
+	read := 0
+	progress := r.progressCounter("Counted")
 	p.Scan, err = p.Queue.scan(ctx, h.Operator, p.Selection, func(m message, selected bool) bool {
 		read++
 		progress(read)
@@ -128,7 +137,10 @@ func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (e
 	// affects only the counted messages.
 	shown := p.Queue
 	shown.MayChange = false
-	p.NeedsConfirmation, p.groupSummary, p.Fingerprint = true, newGroupSummary(all.Sorted(), len(p.keys), ops.Scan{}, shown, p.Selection).Largest(maxConfirmGroups), fingerprintOf(p.keys)
+	summary := newGroupSummary(all.Sorted(), len(p.keys), ops.Scan{}, shown, p.Selection)
+	p.groupSummary = summary.Largest(maxConfirmGroups)
+	p.Fingerprint = fingerprintOf(p.keys)
+	p.NeedsConfirmation = true
 	return nil
 }
 
@@ -195,7 +207,8 @@ func (p *confirmPage) parseRate(messages int) (float64, error) {
 		return 0, nil
 	}
 	rate, err := strconv.ParseFloat(p.Rate, 64)
-	if err != nil || math.IsNaN(rate) || math.IsInf(rate, 0) || rate < minReplayRate {
+	finite := !math.IsNaN(rate) && !math.IsInf(rate, 0)
+	if err != nil || !finite || rate < minReplayRate {
 		return 0, fmt.Errorf("the rate is %.100q: must be a number of messages a second, at least %v", p.Rate, minReplayRate)
 	}
 	if float64(messages)/rate <= maxReplayDuration.Seconds() {
@@ -223,7 +236,8 @@ type fingerprint struct {
 func fingerprintOf(keys []messageKey) fingerprint {
 	f := fingerprint{newest: math.MinInt64, count: len(keys)}
 	for _, k := range keys {
-		f.newest, f.hashSum = max(f.newest, k.unixMilli), f.hashSum+k.hash
+		f.newest = max(f.newest, k.unixMilli)
+		f.hashSum += k.hash
 	}
 	return f
 }

@@ -88,10 +88,13 @@ func (h *handler) newDashboard(r *request, report *ops.Report, waitForExtras fun
 	b.stats, b.StatsErr = h.backlogStats(ctx, report, b.Period)
 	b.extras = waitForExtras()
 	b.Overview = overview.New(report, b.Journal, b.stats, only)
-	b.StoppedNotes, b.ScanCommand = overview.StoppedNotes(h.Operator.Ladder(), report), h.delayedCommand("scan")
+	b.StoppedNotes = overview.StoppedNotes(h.Operator.Ladder(), report)
+	b.ScanCommand = h.delayedCommand("scan")
 	b.Rows = newQueueRows(b.Queues)
 	if d := b.Journal; d != nil {
-		b.Charts = append(b.Charts, b.Period.failureChart(d.At, d.Failures(b.Period.start(d.At)), func(f ops.Failures) bool { return b.Includes(f.Queue) }))
+		failures := d.Failures(b.Period.start(d.At))
+		included := func(f ops.Failures) bool { return b.Includes(f.Queue) }
+		b.Charts = append(b.Charts, b.Period.failureChart(d.At, failures, included))
 	}
 	if b.HasStats {
 		b.Charts = append(b.Charts, backlogChart(b.Queues, report.Taken, b.Period))
@@ -211,8 +214,10 @@ func backlogChart(queues []overview.Queue, now time.Time, p period) chart {
 		for i, b := range c.Bars {
 			// Use the sample at the end of the bar. Clamp the index, because the statistics can end
 			// before the last bar.
-			at := int(b.From.Add(p.barLength).Sub(q.Stats.From) / q.Stats.Step)
-			c.Bars[i].Values[0] += int(q.Stats.Lengths[max(0, min(at, len(q.Stats.Lengths)-1))])
+			end := b.From.Add(p.barLength)
+			at := int(end.Sub(q.Stats.From) / q.Stats.Step)
+			at = max(0, min(at, len(q.Stats.Lengths)-1))
+			c.Bars[i].Values[0] += int(q.Stats.Lengths[at])
 		}
 	}
 	return c
@@ -227,7 +232,8 @@ func (h *handler) backlogStats(ctx context.Context, report *ops.Report, p period
 		return nil, nil //nolint:nilnil // the page itself warns that there is no management API
 	}
 	p = p.ForBacklogs()
-	return h.statsCaches[slices.Index(periods[:], p)].get(ctx, &h.background, maxStatsAge, func(ctx context.Context) (map[string]ops.Backlog, error) {
+	i := slices.Index(periods[:], p)
+	return h.statsCaches[i].get(ctx, &h.background, maxStatsAge, func(ctx context.Context) (map[string]ops.Backlog, error) {
 		return overview.ReadStats(ctx, h.Operator, report, p.Length)
 	})
 }

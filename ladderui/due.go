@@ -40,9 +40,12 @@ func newDueChart(title string, edges []time.Time) chart {
 // hourlyChart returns an empty chart of the next 24 hours. The bars are aligned to full hours in
 // now.Location(), so the first and the last bar can be shorter.
 func hourlyChart(l *listing, now time.Time) chart {
+	const bars = 25 // the first and the last bar add up to one hour
 	now = now.Truncate(time.Minute)
-	edges := evenEdges(now.Add(-time.Duration(now.Minute())*time.Minute), time.Hour, 25)
-	edges[0], edges[25] = now.UTC(), now.Add(24*time.Hour).UTC()
+	startOfHour := now.Add(-time.Duration(now.Minute()) * time.Minute)
+	edges := evenEdges(startOfHour, time.Hour, bars)
+	edges[0] = now.UTC()
+	edges[bars] = now.Add(24 * time.Hour).UTC()
 	edges = slices.CompactFunc(edges, time.Time.Equal)
 	c := newDueChart("Due in the next 24 hours", edges)
 	typed := func(at time.Time) string { return at.In(now.Location()).Format(commandline.WithOffset) }
@@ -127,14 +130,16 @@ func (p *timerPage) selectPeriod(name string) (now time.Time, err error) {
 	known := name == ""
 	for _, period := range periods[1:] {
 		if period.name == name {
-			p.Since, p.Until, known = period.since, period.until, true
+			p.Since, p.Until = period.since, period.until
+			known = true
 		}
 	}
 	for _, period := range periods {
 		// Link to the period by name and not by dates, because the dates depend on the browser's
 		// time zone and on the day of the click.
 		link := p.First("since", "", "until", "", "period", period.name)
-		p.Periods = append(p.Periods, tab{period.title, link, p.Since == period.since && p.Until == period.until})
+		current := p.Since == period.since && p.Until == period.until
+		p.Periods = append(p.Periods, tab{Title: period.title, Link: link, Current: current})
 	}
 	if !known {
 		return now, fmt.Errorf("period %.100q: must be hour, today, tomorrow or week", name)

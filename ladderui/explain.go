@@ -37,7 +37,11 @@ func (h *handler) showExplain(r *request) (any, error) {
 	e.Problem = err
 	e.RoundedDelay = time.Duration(e.Route.Units) * l.Config().Unit
 	for k := l.Config().Levels - 1; k >= 0; k-- {
-		e.Levels = append(e.Levels, levelRow{l.Config().Unit << k, l.Level(k), e.Route.Units>>k&1 == 1})
+		e.Levels = append(e.Levels, levelRow{
+			Wait:  l.Config().Unit << k,
+			Queue: l.Level(k),
+			Used:  e.Route.Units>>k&1 == 1,
+		})
 	}
 	// The first write also renders the page header, which fetches r.brokerReport. Trigger that with
 	// an empty write. If the broker does not answer, the page omits the counts of waiting messages.

@@ -44,7 +44,8 @@ func (h *handler) showFindings(r *request) (any, error) {
 
 func (h *handler) inspect(r *request) (report *ops.Report, page findingsPage, err error) {
 	var timers []finding
-	r.runWithProgress(fmt.Sprintf("Checking the ladder. If something is wrong, this can take %.0f seconds.", h.brokerTimeout().Seconds()), func() {
+	progress := fmt.Sprintf("Checking the ladder. If something is wrong, this can take %.0f seconds.", h.brokerTimeout().Seconds())
+	r.runWithProgress(progress, func() {
 		checked := h.startTimerCheck(r.Context())
 		if report, err = h.askBroker(r.Context(), h.inspectBroker); err == nil {
 			timers = <-checked
@@ -54,7 +55,8 @@ func (h *handler) inspect(r *request) (report *ops.Report, page findingsPage, er
 		h.lastFindingCount.Store(nil)
 		return nil, page, err
 	}
-	r.brokerReport, page = report, newFindings(report, timers, h.queues(report, r.mayChange), r.mayChange)
+	page = newFindings(report, timers, h.queues(report, r.mayChange), r.mayChange)
+	r.brokerReport = report
 	h.lastReport.Store(report)
 	h.lastFindingCount.Store(&findingCount{time.Now(), len(page.Findings)})
 	return report, page, nil
@@ -86,7 +88,8 @@ func newFindings(report *ops.Report, timers []finding, queues []queue, mayChange
 	}
 	var first, last []finding
 	for _, found := range overview.MergeFindings(report.Findings) {
-		f := finding{Finding: found, CanRealign: mayChange && (found.Code == ops.BrokerRestarted || found.Code == ops.HoldingBlocked)}
+		realignHelps := found.Code == ops.BrokerRestarted || found.Code == ops.HoldingBlocked
+		f := finding{Finding: found, CanRealign: mayChange && realignHelps}
 		if mayChange && f.Code == ops.QueuePaused {
 			f.QueueToResume = strings.TrimPrefix(f.Object, "queue ")
 		}
@@ -99,7 +102,12 @@ func newFindings(report *ops.Report, timers []finding, queues []queue, mayChange
 		}
 		last = append(last, f)
 	}
-	return findingsPage{Findings: slices.Concat(first, timers, last), Notes: report.Notes, Unseen: report.Unseen, Stranded: report.Stranded}
+	return findingsPage{
+		Findings: slices.Concat(first, timers, last),
+		Notes:    report.Notes,
+		Unseen:   report.Unseen,
+		Stranded: report.Stranded,
+	}
 }
 
 func (f finding) isAboutMessages() bool {
@@ -110,7 +118,8 @@ func (f finding) isAboutMessages() bool {
 // because the overview has its own sections for those messages.
 func (p findingsPage) forOverview(limit int) findingsPage {
 	all := slices.DeleteFunc(slices.Clone(p.Findings), finding.isAboutMessages)
-	p.Findings, p.More = all[:min(limit, len(all))], max(0, len(all)-limit)
+	p.Findings = all[:min(limit, len(all))]
+	p.More = max(0, len(all)-limit)
 	return p
 }
 
@@ -132,7 +141,14 @@ func (h *handler) startTimerCheck(ctx context.Context) <-chan []finding {
 
 func timerFindings(status timer.Status, err error) (all []finding) {
 	add := func(code ops.Code, problem, remedy string, see ...link) {
-		all = append(all, finding{Finding: ops.Finding{Severity: ops.Warning, Code: code, Object: "timers and schedules", Problem: problem, Remedy: remedy}, SeeAlso: see})
+		warning := ops.Finding{
+			Severity: ops.Warning,
+			Code:     code,
+			Object:   "timers and schedules",
+			Problem:  problem,
+			Remedy:   remedy,
+		}
+		all = append(all, finding{Finding: warning, SeeAlso: see})
 	}
 	if err != nil {
 		add("timers-unseen", "Timers could not be checked: "+errorText(err), "Check the database.", link{"timers", "Show timers"})

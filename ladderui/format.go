@@ -64,7 +64,10 @@ func splitText(text string) (all []textPart) {
 			continue
 		}
 		t, _ := commandline.ParseTime(found, time.UTC) // the zero time if the match is code
-		all, end = append(all, textPart{Text: text[end:at[0]]}, textPart{strings.Trim(found, "`"), found[0] == '`', t}), at[1]
+		plain := textPart{Text: text[end:at[0]]}
+		marked := textPart{Text: strings.Trim(found, "`"), Code: found[0] == '`', Time: t}
+		all = append(all, plain, marked)
+		end = at[1]
 	}
 	return append(all, textPart{Text: text[end:]})
 }

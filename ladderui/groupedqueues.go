@@ -22,8 +22,9 @@ const (
 	maxConcurrentScans = 4                // each scan uses a connection
 	// Small queues are scanned on every page load, even if their cached groups seem valid. These
 	// constants limit the extra work of one page load.
-	maxRescanMessages, maxRescanQueues = 1000, 8
-	maxRescanBytes                     = 4 << 20 // per queue
+	maxRescanMessages = 1000
+	maxRescanQueues   = 8
+	maxRescanBytes    = 4 << 20 // per queue
 )
 
 // A groupsPage has the groups of all failed queues, or of all parking queues.
@@ -46,7 +47,9 @@ func (h *handler) showFailed(r *request) (any, error) {
 
 func (h *handler) showParked(r *request) (_ any, err error) {
 	var report *ops.Report
-	r.runWithProgress("Asking the broker.", func() { report, err = h.askBroker(r.Context(), h.Operator.Survey) }) // unlike queueCounts, Survey lists the bindings
+	r.runWithProgress("Asking the broker.", func() {
+		report, err = h.askBroker(r.Context(), h.Operator.Survey) // unlike queueCounts, Survey lists the bindings
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +75,7 @@ func (g groupedQueue) Link() template.URL { return pageURL("messages", "queue", 
 
 // Ungrouped reports whether grouping failed or was skipped for a queue that may contain messages.
 func (g groupedQueue) Ungrouped() bool {
-	return len(g.Groups) == 0 && (g.Queue.length() != 0 || g.Queue.Err != nil)
+	return len(g.Groups) == 0 && g.Queue.mayHaveMessages()
 }
 
 // A groupCache stores each queue's groups, so that a page load need not scan unchanged queues.
@@ -130,13 +133,14 @@ func (r cachedGroups) isValidFor(version queueVersion) bool {
 // that are known to be empty.
 func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.Backlog) (all []groupedQueue) {
 	for _, q := range queues {
-		if q.length() != 0 || q.Err != nil {
+		if q.mayHaveMessages() {
 			all = append(all, groupedQueue{Queue: q, TooLarge: q.length() > overview.MaxGroupedMessages})
 		}
 	}
 	slices.SortStableFunc(all, func(a, b groupedQueue) int { return cmp.Compare(b.Queue.length(), a.Queue.length()) })
 	var wg sync.WaitGroup
-	readers, began := make(chan struct{}, maxConcurrentScans), time.Now()
+	readers := make(chan struct{}, maxConcurrentScans)
+	began := time.Now()
 	for g, version := range h.groupCache.fillFromCache(all, stats) {
 		wg.Go(func() {
 			readers <- struct{}{}
@@ -160,20 +164,26 @@ func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.B
 // that must be scanned.
 func (c *groupCache) fillFromCache(all []groupedQueue, stats map[string]ops.Backlog) map[*groupedQueue]queueVersion {
 	toRead := map[*groupedQueue]queueVersion{}
-	chosen, reread, budget := 0, 0, maxRescanMessages
+	var chosen, reread int
+	budget := maxRescanMessages
 	for i := range all {
 		g := &all[i]
-		if g.TooLarge || !g.Queue.readable() || chosen >= maxGroupedQueues && g.Queue.ParkingLadder == nil {
+		if g.TooLarge || !g.Queue.readable() {
+			continue
+		}
+		if chosen >= maxGroupedQueues && g.Queue.ParkingLadder == nil {
 			continue
 		}
 		chosen++
 		version := queueVersion{g.Queue.length(), stats[g.Queue.Name].Published}
 		if last := c.get(g.Queue.Name); last.isValidFor(version) {
-			if reread == maxRescanQueues || version.length > budget || last.BytesRead > maxRescanBytes || g.Queue.Unacked > 0 {
+			tooCostly := reread == maxRescanQueues || version.length > budget || last.BytesRead > maxRescanBytes
+			if tooCostly || g.Queue.Unacked > 0 {
 				g.setGroups(last)
 				continue
 			}
-			reread, budget = reread+1, budget-version.length
+			reread++
+			budget -= version.length
 		}
 		toRead[g] = version
 	}
@@ -194,8 +204,11 @@ func (g groupedQueue) addBindingHints(report *ops.Report) {
 // setGroups copies cached groups into g. Requests cannot share a group, because its buttons depend
 // on the user's permissions.
 func (g *groupedQueue) setGroups(r cachedGroups) {
-	if g.TooLarge = r.TooLarge; !r.TooLarge {
-		g.Queue.Ready, g.Queue.Unacked = r.Length, min(g.Queue.Unacked, max(0, g.Queue.length()-r.Length))
+	g.TooLarge = r.TooLarge
+	if !r.TooLarge {
+		unscanned := max(0, g.Queue.length()-r.Length)
+		g.Queue.Ready = r.Length
+		g.Queue.Unacked = min(g.Queue.Unacked, unscanned)
 		g.groupSummary = newGroupSummary(r.Groups, r.Length, ops.Scan{}, g.Queue, selection{Queue: g.Queue.Name})
 	}
 }

@@ -62,7 +62,8 @@ func newGroupSummary(sorted []overview.Group, messages int, scan ops.Scan, q que
 				g.Values[i].Since = time.Time{} // unknown, because a message that was not scanned may be older
 			}
 		}
-		result.Groups, result.Others = append(result.Groups, g), result.Others-g.Messages
+		result.Groups = append(result.Groups, g)
+		result.Others -= g.Messages
 	}
 	return result
 }

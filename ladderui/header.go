@@ -25,7 +25,8 @@ type environment struct{ Cluster, VHost, Ladder string }
 func (h *handler) environment() environment {
 	p := environment{Ladder: h.Operator.Ladder().String()}
 	if report := h.lastReport.Load(); report != nil {
-		p.Cluster, p.VHost = report.Broker.Cluster, report.VHost
+		p.Cluster = report.Broker.Cluster
+		p.VHost = report.VHost
 	}
 	return p
 }
@@ -85,13 +86,15 @@ func (h *handler) navSection(r *request, name string) string {
 func (h *handler) navLinks(report *ops.Report, s extras) (links []navLink) {
 	counts := map[string]*int64{"retrying": nil, "failed": nil, "parked": nil, "timers": nil, "schedules": nil, "findings": nil}
 	if report != nil {
-		counts["failed"], counts["parked"] = overview.CountFailed(report), overview.CountParked(report)
+		counts["failed"] = overview.CountFailed(report)
+		counts["parked"] = overview.CountParked(report)
 	}
 	if s.Journal != nil {
 		counts["retrying"] = new(int64(s.Journal.Retrying))
 	}
 	if s.TimerSummary != nil {
-		counts["timers"], counts["schedules"] = new(int64(s.TimerSummary.Timers)), new(int64(s.TimerSummary.Schedules))
+		counts["timers"] = new(int64(s.TimerSummary.Timers))
+		counts["schedules"] = new(int64(s.TimerSummary.Schedules))
 	}
 	if last := h.lastFindingCount.Load(); last != nil && time.Since(last.at) < maxCacheAge {
 		counts["findings"] = new(int64(last.findings))

@@ -15,7 +15,10 @@ import (
 )
 
 // These constants limit the lists on the pages for retries and history, but not the CSV downloads.
-const notesPerPage, maxNotePages = 50, 200
+const (
+	notesPerPage = 50
+	maxNotePages = 200
+)
 
 // A noteSearch contains the URL parameters that select journal notes. A note records one event,
 // such as a failed attempt to handle a message.
@@ -30,8 +33,12 @@ type noteSearch struct {
 
 func parseNoteSearch(r *request, page string) (s noteSearch, err error) {
 	s = noteSearch{
-		Page: page, Queue: strings.TrimSpace(r.FormValue("queue")), Group: r.FormValue("group"),
-		Text: strings.TrimSpace(r.FormValue("search")), ID: r.FormValue("id"), Period: requestedPeriod(r),
+		Page:   page,
+		Queue:  strings.TrimSpace(r.FormValue("queue")),
+		Group:  r.FormValue("group"),
+		Text:   strings.TrimSpace(r.FormValue("search")),
+		ID:     r.FormValue("id"),
+		Period: requestedPeriod(r),
 	}
 	s.ForKey, s.key = parseForKey(r)
 	if len(s.Text) > maxSearchBytes {
@@ -132,7 +139,9 @@ func (l *noteList) readNotes(oldestFirst iter.Seq[ops.Note]) {
 		latest = append(latest, n)
 		l.Total++
 	}
-	l.Notes = latest[max(0, len(latest)-keep):max(0, len(latest)-keep+notesPerPage)]
+	start := len(latest) - keep
+	end := start + notesPerPage
+	l.Notes = latest[max(0, start):max(0, end)]
 }
 
 type retryingPage struct {
@@ -152,7 +161,10 @@ type retryingPage struct {
 
 // The page lists up to maxListedKeys held-back customer keys, and collapses those after the first
 // maxVisibleKeys.
-const maxVisibleKeys, maxListedKeys = 10, 500
+const (
+	maxVisibleKeys = 10
+	maxListedKeys  = 500
+)
 
 // readJournalForPage reads the journal. If the ladder has no journal, the method writes
 // instructions for enabling one to the page, and returns nil, nil.
@@ -174,17 +186,26 @@ func (h *handler) showRetrying(r *request) (any, error) {
 	if j == nil {
 		return nil, err
 	}
-	page, inGroup := retryingPage{noteList: noteList{Search: s}, Journal: j, HoldBacks: j.Holds(ops.Query{Queue: s.Queue})}, overview.GroupMatcher(s.Group)
-	page.StopCommand = h.delayedCommand("stop")
+	page := retryingPage{
+		noteList:    noteList{Search: s},
+		Journal:     j,
+		HoldBacks:   j.Holds(ops.Query{Queue: s.Queue}),
+		StopCommand: h.delayedCommand("stop"),
+	}
 	if s.Group == "" && s.ID == "" {
 		keys, unrecorded := j.HeldKeys(s.query())
-		visible, listed := min(len(keys), maxVisibleKeys), min(len(keys), maxListedKeys)
-		page.FirstKeys, page.MoreKeys, page.TotalKeys, page.UnrecordedKeys = keys[:visible], keys[visible:listed], len(keys), unrecorded
+		visible := min(len(keys), maxVisibleKeys)
+		listed := min(len(keys), maxListedKeys)
+		page.FirstKeys = keys[:visible]
+		page.MoreKeys = keys[visible:listed]
+		page.TotalKeys = len(keys)
+		page.UnrecordedKeys = unrecorded
 		for queue, busy := range j.BusyKeys(s.query()) {
 			page.Busy = append(page.Busy, overview.DescribeBusyKeys(queue, busy, maxListedKeys))
 		}
 		slices.Sort(page.Busy)
 	}
+	inGroup := overview.GroupMatcher(s.Group)
 	d := overview.SummarizeJournal(j, s.query(), func(n ops.Note) {
 		if inGroup(n.Cause) {
 			if page.Total/notesPerPage == s.PageIndex {
@@ -193,8 +214,10 @@ func (h *handler) showRetrying(r *request) (any, error) {
 			page.Total++
 		}
 	})
-	reasons := slices.DeleteFunc(overview.Reasons(d, s.Period.start(d.At), nil, nil), func(r *overview.Reason) bool {
-		return r.Retrying == 0 || s.Group != "" && r.ID != s.Group
+	reasons := overview.Reasons(d, s.Period.start(d.At), nil, nil)
+	reasons = slices.DeleteFunc(reasons, func(r *overview.Reason) bool {
+		otherGroup := s.Group != "" && r.ID != s.Group
+		return r.Retrying == 0 || otherGroup
 	})
 	page.Reasons = newReasonTable(reasons, 2*maxOverviewReasons, d, s.Period)
 	return page, nil
@@ -228,9 +251,15 @@ func (h *handler) showHistory(r *request) (any, error) {
 	if j == nil {
 		return nil, err
 	}
-	page := historyPage{noteList: noteList{Search: s}, Journal: j, Tabs: s.Period.tabs("history", s.urlParams()...), Actions: j.Actions(s.query())}
+	page := historyPage{
+		noteList: noteList{Search: s},
+		Journal:  j,
+		Tabs:     s.Period.tabs("history", s.urlParams()...),
+		Actions:  j.Actions(s.query()),
+	}
 	slices.Reverse(page.Actions)
-	page.TotalActions, page.Actions = len(page.Actions), page.Actions[:min(len(page.Actions), maxShownActions)]
+	page.TotalActions = len(page.Actions)
+	page.Actions = page.Actions[:min(len(page.Actions), maxShownActions)]
 	page.readNotes(s.history(j))
 	if s.ID != "" {
 		page.ScanCommand = h.delayedCommand("scan")
@@ -241,6 +270,7 @@ func (h *handler) showHistory(r *request) (any, error) {
 	}
 	slices.Reverse(page.Notes)
 	inGroup := overview.GroupMatcher(s.Group)
-	page.Chart = s.Period.failureChart(j.At, j.Failures(s.periodQuery(j), s.Period.barLength, nil), func(f ops.Failures) bool { return inGroup(f.Cause) })
+	failures := j.Failures(s.periodQuery(j), s.Period.barLength, nil)
+	page.Chart = s.Period.failureChart(j.At, failures, func(f ops.Failures) bool { return inGroup(f.Cause) })
 	return page, nil
 }

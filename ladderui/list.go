@@ -86,12 +86,15 @@ func (h *handler) showMessages(r *request) (any, error) {
 func (h *handler) fillListPage(r *request, page *listPage) (err error) {
 	after, paged := parseKey(page.afterKey)
 	whole := page.scanAll != "" || page.Selection.HasFilter()
-	all, progress, targets := overview.GroupSet{}, r.progressCounter("Read"), h.loadReplayTargets(r, page.Queue)
+	all := overview.GroupSet{}
+	progress := r.progressCounter("Read")
+	targets := h.loadReplayTargets(r, page.Queue)
 	var keys []messageKey
 	var first []messageRow // the first page, which is shown if the requested page is empty
-	read, size := 0, 0
+	var read, size int
 	page.Scan, err = page.Queue.scan(r.Context(), h.Operator, page.Selection, func(m message, selected bool) bool {
-		read, size = read+1, size+m.Size
+		read++
+		size += m.Size
 		progress(read)
 		if m.unsearchable {
 			page.Unsearchable++
@@ -99,20 +102,31 @@ func (h *handler) fillListPage(r *request, page *listPage) (err error) {
 		if selected {
 			all.Add(m.Message)
 			_, unroutable := targets.missingTarget(m)
-			keys, first = append(keys, m.Key), insertIfOldest(first, m, unroutable)
+			keys = append(keys, m.Key)
+			first = insertIfOldest(first, m, unroutable)
 			if paged && m.Key.compare(after) > 0 {
 				page.Rows = insertIfOldest(page.Rows, m, unroutable)
 			}
 		}
-		return whole || len(keys) < messagesPerPage || read < overview.MaxGroupedMessages && (size < maxSampleBytes || page.Queue.Ready <= overview.MaxGroupedMessages)
+		if whole || len(keys) < messagesPerPage {
+			return true
+		}
+		if read >= overview.MaxGroupedMessages {
+			return false
+		}
+		shortQueue := page.Queue.Ready <= overview.MaxGroupedMessages
+		return shortQueue || size < maxSampleBytes
 	})
 	if err != nil {
 		return err
 	}
 	if len(page.Rows) == 0 {
-		page.Rows, page.afterKey = first, ""
+		page.Rows = first
+		page.afterKey = ""
 	}
-	page.Loaded, page.groupSummary = true, newGroupSummary(all.Sorted(), len(keys), page.Scan, page.Queue, page.Selection).Largest(maxListGroups)
+	summary := newGroupSummary(all.Sorted(), len(keys), page.Scan, page.Queue, page.Selection)
+	page.groupSummary = summary.Largest(maxListGroups)
+	page.Loaded = true
 	if page.Scan.Unread == 0 { // a partial scan gets no page links, because each reload would see different messages
 		page.paginate(keys)
 	}

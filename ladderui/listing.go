@@ -26,16 +26,26 @@ type listing struct {
 func newListing(r *request, page string) listing {
 	query := r.URL.Query() // not r.Form, where the "destination" of a POST body would override the list's filter
 	return listing{
-		Unsendable: page == "timers" && isOn(query.Get("unsendable")), Stopped: page == "schedules" && isOn(query.Get("stopped")),
-		Destination: query.Get("destination"), Search: strings.TrimSpace(query.Get("search")), MayChange: r.mayChange,
-		pageName: page, afterDestination: query.Get("from"), afterKey: query.Get("after"), afterDue: query.Get("due"), afterID: query.Get("id"),
-		Since: strings.TrimSpace(query.Get("since")), Until: strings.TrimSpace(query.Get("until")), Zone: query.Get("zone"),
+		Unsendable:       page == "timers" && isOn(query.Get("unsendable")),
+		Stopped:          page == "schedules" && isOn(query.Get("stopped")),
+		Destination:      query.Get("destination"),
+		Search:           strings.TrimSpace(query.Get("search")),
+		MayChange:        r.mayChange,
+		pageName:         page,
+		afterDestination: query.Get("from"),
+		afterKey:         query.Get("after"),
+		afterDue:         query.Get("due"),
+		afterID:          query.Get("id"),
+		Since:            strings.TrimSpace(query.Get("since")),
+		Until:            strings.TrimSpace(query.Get("until")),
+		Zone:             query.Get("zone"),
 	}
 }
 
 // Link returns the URL of this page. The arguments are name-value pairs of parameters to change.
 func (l *listing) Link(changes ...string) template.URL {
-	return l.First(append([]string{"from", l.afterDestination, "after", l.afterKey, "due", l.afterDue, "id", l.afterID}, changes...)...)
+	cursor := []string{"from", l.afterDestination, "after", l.afterKey, "due", l.afterDue, "id", l.afterID}
+	return l.First(append(cursor, changes...)...)
 }
 
 // First is like Link, but returns the URL of the list's first page.

@@ -86,7 +86,12 @@ func (h *handler) serveLiveUpdate(w http.ResponseWriter, r *request) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}
-	l := liveUpdate{Environment: h.environment(), Notice: newChangeNotice(report, r.Form), Links: h.navLinks(report, waitForExtras()), Waiting: newWaitingSummary(report)}
+	l := liveUpdate{
+		Environment: h.environment(),
+		Notice:      newChangeNotice(report, r.Form),
+		Links:       h.navLinks(report, waitForExtras()),
+		Waiting:     newWaitingSummary(report),
+	}
 	if r.Form.Has("period") {
 		l.Dashboard = h.newDashboard(r, report, waitForExtras, r.FormValue("name"))
 	}

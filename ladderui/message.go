@@ -60,8 +60,14 @@ func (k messageKey) compare(other messageKey) int {
 
 func newFailedMessage(d *ladder.Delivery) message {
 	m := message{
-		Message: overview.FailedMessage(d), MessageID: d.MessageId, Destination: d.Destination,
-		ContentType: d.ContentType, Encoding: d.ContentEncoding, Origin: sheet.OriginOf(d), headers: d.Headers, body: d.Body,
+		Message:     overview.FailedMessage(d),
+		MessageID:   d.MessageId,
+		Destination: d.Destination,
+		ContentType: d.ContentType,
+		Encoding:    d.ContentEncoding,
+		Origin:      sheet.OriginOf(d),
+		headers:     d.Headers,
+		body:        d.Body,
 	}
 	if d.Failure != nil && d.Failure.HasKey {
 		m.ForKey = strconv.Quote(d.Failure.Key)
@@ -71,8 +77,13 @@ func newFailedMessage(d *ladder.Delivery) message {
 
 func newParkedMessage(p ops.Parked) message {
 	m := message{
-		Message: overview.ParkedMessage(p), MessageID: p.MessageID, Destination: p.Destination,
-		ContentType: p.Message.ContentType, Encoding: p.Message.ContentEncoding, headers: p.Message.Headers, body: p.Message.Body,
+		Message:     overview.ParkedMessage(p),
+		MessageID:   p.MessageID,
+		Destination: p.Destination,
+		ContentType: p.Message.ContentType,
+		Encoding:    p.Message.ContentEncoding,
+		headers:     p.Message.Headers,
+		body:        p.Message.Body,
 	}
 	if p.ToExchange != "" {
 		m.QuotedKey = fmt.Sprintf("%q", p.Key)
@@ -83,7 +94,11 @@ func newParkedMessage(p ops.Parked) message {
 // withKey returns m with Key set. The hash covers every searchable field, so messages that
 // share a messageKey always match the same searches.
 func (m message) withKey(correlationID string) message {
-	m.Key = messageKey{m.Last.UnixMilli(), hash(m.body, m.MessageID, correlationID, m.Destination+m.QuotedKey+m.Origin.Died(), m.Encoding, fmt.Sprint(m.headers))}
+	routing := m.Destination + m.QuotedKey + m.Origin.Died()
+	m.Key = messageKey{
+		unixMilli: m.Last.UnixMilli(),
+		hash:      hash(m.body, m.MessageID, correlationID, routing, m.Encoding, fmt.Sprint(m.headers)),
+	}
 	return m
 }
 
@@ -178,7 +193,8 @@ func (h *handler) showMessage(r *request) (any, error) {
 }
 
 func (h *handler) findMessage(ctx context.Context, r *request, q queue, wanted messageKey) (found *message, err error) {
-	read, progress := 0, r.progressCounter("Read")
+	read := 0
+	progress := r.progressCounter("Read")
 	_, err = q.scan(ctx, h.Operator, selection{}, func(m message, _ bool) bool {
 		read++
 		progress(read)
@@ -194,10 +210,13 @@ func (h *handler) findMessage(ctx context.Context, r *request, q queue, wanted m
 }
 
 func (p *messagePage) setMessage(m *message) {
-	p.Message, p.Body = m, m.preview(maxEditableBytes)
+	p.Message = m
+	p.Body = m.preview(maxEditableBytes)
 	body, _ := m.decodeBody()
 	shown, _ := content.Text(m.ContentType, m.Encoding, m.body) // a UTF-16 body is converted for display, and so cannot be edited
-	if p.Editable = p.Queue.MayChange && p.Queue.ParkingLadder == nil && content.IsText(body) && bytes.Equal(body, shown) && len(body) <= maxEditableBytes; p.Editable {
+	mayCorrect := p.Queue.MayChange && p.Queue.ParkingLadder == nil
+	p.Editable = mayCorrect && isEditable(body, shown)
+	if p.Editable {
 		p.Body = string(body)
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.headers)) {
@@ -209,6 +228,11 @@ func (p *messagePage) setMessage(m *message) {
 			p.Headers = append(p.Headers, [2]string{humanize.Shorten(name, 255), humanize.Shorten(fmt.Sprint(value), previewBytes)})
 		}
 	}
+}
+
+// isEditable reports whether the body is text that the form can show whole and unconverted.
+func isEditable(body, shown []byte) bool {
+	return content.IsText(body) && bytes.Equal(body, shown) && len(body) <= maxEditableBytes
 }
 
 // replayCorrected replays a failed message with the body from a form.
@@ -226,8 +250,11 @@ func (h *handler) replayCorrected(r *request, q queue, m *message, typed string)
 	ctx, cancel := r.detachedContext()
 	defer cancel()
 	defer h.countsCache.invalidate()
-	result, err := h.auditedOperator(r, describeIDs([]string{m.Name()})).CorrectFailed(ctx, q.Name, func(d *ladder.Delivery) bool { return newFailedMessage(d).Key == m.Key }, []byte(typed))
-	switch err = errors.Join(append(result.Errors, err)...); {
+	operator := h.auditedOperator(r, describeIDs([]string{m.Name()}))
+	matches := func(d *ladder.Delivery) bool { return newFailedMessage(d).Key == m.Key }
+	result, err := operator.CorrectFailed(ctx, q.Name, matches, []byte(typed))
+	err = errors.Join(append(result.Errors, err)...)
+	switch {
 	case err != nil && result.Done > 0:
 		return fmt.Errorf("the correction was replayed, but the old message may still be here: drop it, and do not replay it: %w", err)
 	case err == nil && result.Done == 0:

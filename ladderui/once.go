@@ -33,7 +33,8 @@ func (f *formDeduplicator) once(r *request, change func(context.Context) (templa
 	if r.PostForm.Get("once") == "" {
 		return "", errors.New("nothing was done: the form is incomplete")
 	}
-	result, again := f.loadOrStore(sha256.Sum256([]byte(r.Form.Encode())), sync.OnceValues(func() (template.URL, error) {
+	id := sha256.Sum256([]byte(r.Form.Encode()))
+	changeOnce := sync.OnceValues(func() (template.URL, error) {
 		ctx, cancel := r.detachedContext() // on a second click, the browser cancels the first request
 		defer cancel()
 		to, err := change(ctx)
@@ -41,7 +42,8 @@ func (f *formDeduplicator) once(r *request, change func(context.Context) (templa
 			to += "&unnoted=1"
 		}
 		return to + template.URL("&at="+strconv.FormatInt(time.Now().Unix(), 10)), err //nolint:gosec // G203: a number needs no escaping
-	}))
+	})
+	result, again := f.loadOrStore(id, changeOnce)
 	to, err := result()
 	switch {
 	case err != nil:
@@ -62,7 +64,8 @@ func (f *formDeduplicator) loadOrStore(id formID, fresh formResult) (result form
 	if f.results == nil {
 		f.results = map[formID]formResult{}
 	}
-	f.results[id], f.order = fresh, append(f.order, id)
+	f.results[id] = fresh
+	f.order = append(f.order, id)
 	if len(f.order) > maxRememberedForms {
 		delete(f.results, f.order[0])
 		f.order = f.order[1:]

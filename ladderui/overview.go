@@ -55,8 +55,11 @@ func (h *handler) showOverview(r *request) (any, error) {
 		return nil, err
 	}
 	page := overviewPage{dashboard: h.newDashboard(r, report, waitForExtras, ""), Findings: findings.forOverview(maxOverviewFindings)}
-	page.Tabs, page.NoManagementAPI, page.APIUnreachable = page.Period.tabs("./"), report.FailedQueues == nil, hasFinding(report, ops.ManagementUnreachable)
-	page.Healthy = len(findings.Findings) == 0 && report.Stranded == "" && page.IsHealthy() && !page.HasRetries
+	page.Tabs = page.Period.tabs("./")
+	page.NoManagementAPI = report.FailedQueues == nil
+	page.APIUnreachable = hasFinding(report, ops.ManagementUnreachable)
+	nothingFound := len(findings.Findings) == 0 && report.Stranded == ""
+	page.Healthy = nothingFound && page.IsHealthy() && !page.HasRetries
 	r.write("overview", page)
 	why := h.newReasonsSection(r, report, page.dashboard, h.queues(report, r.mayChange))
 	why.Unseen = slices.Clone(report.Unseen)
@@ -82,7 +85,8 @@ func (h *handler) newReasonsSection(r *request, report *ops.Report, b *dashboard
 	page.Reasons = newReasonTable(all, maxOverviewReasons, b.Journal, b.Period)
 	page.Reasons.HasFailedColumn = report.FailedQueues != nil
 	incomplete := slices.DeleteFunc(page.Failed, func(g groupedQueue) bool { return !g.Ungrouped() && g.Queue.Unacked == 0 })
-	page.Failed, page.MoreFailed = incomplete[:min(len(incomplete), maxOverviewFindings)], max(0, len(incomplete)-maxOverviewFindings)
+	page.Failed = incomplete[:min(len(incomplete), maxOverviewFindings)]
+	page.MoreFailed = max(0, len(incomplete)-maxOverviewFindings)
 	return page
 }
 
@@ -119,7 +123,8 @@ type queuePage struct {
 }
 
 func (h *handler) showQueue(r *request) (any, error) {
-	name, waitForExtras := r.FormValue("name"), h.startLoadingExtras(r.Context(), optionalDataTimeout)
+	name := r.FormValue("name")
+	waitForExtras := h.startLoadingExtras(r.Context(), optionalDataTimeout)
 	report, err := h.queueCountsForPage(r)
 	if err != nil {
 		return nil, err

@@ -214,7 +214,10 @@ func concatFiles(pattern string) string {
 
 var templates = template.Must(template.New("").Funcs(templateFuncs).ParseFS(files, "*.html"))
 
-const readingQueue, askingDatabase = "Reading the queue.", "Asking the database."
+const (
+	readingQueue   = "Reading the queue."
+	askingDatabase = "Asking the database."
+)
 
 // pages maps the last segment of a URL path to its page.
 var pages = map[string]struct {
@@ -247,7 +250,10 @@ var pages = map[string]struct {
 
 func (h *handler) hasPage(name string) bool {
 	page, known := pages[name]
-	return known && (!page.needsTimers || h.Timers != nil)
+	if page.needsTimers && h.Timers == nil {
+		return false
+	}
+	return known
 }
 
 // ServeHTTP serves the page. All links are relative, so the handler need not know its mount path.

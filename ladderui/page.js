@@ -12,14 +12,23 @@ const clockAt = (instant) => new Date(+instant + aheadAt(instant)).toISOString()
 function localize(root) {
   const today = clockAt(new Date()).slice(0, 11);
   for (const time of root.querySelectorAll("time")) {
-    const instant = new Date(time.dateTime.replace(" ", "T")), ahead = aheadAt(instant);
+    const instant = new Date(time.dateTime.replace(" ", "T"));
+    const ahead = aheadAt(instant);
     if (isNaN(instant)) continue;
-    if (time.matches(".moment")) time.textContent = clockAt(instant).replace(today, "");
-    else if (ahead) time.textContent = clockAt(instant) + (ahead > 0 ? " +" : " -") + new Date(Math.abs(ahead)).toISOString().slice(11, 16);
+    if (time.matches(".moment")) {
+      time.textContent = clockAt(instant).replace(today, "");
+    } else if (ahead) {
+      const sign = ahead > 0 ? "+" : "-";
+      const offset = new Date(Math.abs(ahead)).toISOString().slice(11, 16);
+      time.textContent = `${clockAt(instant)} ${sign}${offset}`;
+    }
   }
   for (const label of root.querySelectorAll("[data-at]")) { // in a chart
     const instant = new Date(label.dataset.at * 1000);
-    label.textContent = label.textContent.replace(/^(\w{3} )?\d\d:\d\d/, (_, day) => (day ? instant.toDateString().slice(0, 4) : "") + clockAt(instant).slice(11, 16));
+    label.textContent = label.textContent.replace(/^(\w{3} )?\d\d:\d\d/, (_, day) => {
+      const weekday = day ? instant.toDateString().slice(0, 4) : "";
+      return weekday + clockAt(instant).slice(11, 16);
+    });
   }
   if (!zone || zone === "Etc/Unknown") return;
   for (const field of root.querySelectorAll("[name=zone]")) field.value ||= zone;
@@ -41,8 +50,10 @@ for (const button of document.querySelectorAll("[data-once]")) {
 // whose details are open, and keeps the focus on the same control.
 function update(part, fresh) {
   if (!part || !fresh || part.innerHTML === fresh.innerHTML || part.querySelector("details[open]")) return;
-  const controls = () => [...part.querySelectorAll("a, button, summary")], focus = document.activeElement;
-  const focused = controls().includes(focus), same = (other) => other.outerHTML === focus.outerHTML;
+  const controls = () => [...part.querySelectorAll("a, button, summary")];
+  const focus = document.activeElement;
+  const focused = controls().includes(focus);
+  const same = (other) => other.outerHTML === focus.outerHTML;
   part.replaceChildren(...fresh.childNodes);
   if (focused) (controls().find(same) ?? controls()[0])?.focus({ preventScroll: true });
 }
@@ -52,8 +63,9 @@ function update(part, fresh) {
 const recent = [];
 function lower(news, current) {
   const address = new URL(news.dataset.refresh, location);
-  if (recent.push(new URL(current, location).searchParams) > 10) recent.shift();
-  else return;
+  recent.push(new URL(current, location).searchParams);
+  if (recent.length <= 10) return;
+  recent.shift();
   for (const [name, before] of [...address.searchParams]) {
     address.searchParams.set(name, Math.min(before, Math.max(...recent.map((numbers) => numbers.get(name)))));
   }
@@ -62,7 +74,8 @@ function lower(news, current) {
 
 const title = document.title;
 async function renew() {
-  const news = at("news"), stale = "This page is out of date: its server or the broker does not answer.";
+  const news = at("news");
+  const stale = "This page is out of date: its server or the broker does not answer.";
   const address = new URL(news.dataset.refresh, location);
   for (const [name, value] of Object.entries(at("board")?.dataset ?? {})) address.searchParams.set(name, value);
   const answer = await fetch(address, { signal: AbortSignal.timeout(30000) }).catch(() => null);
@@ -74,7 +87,9 @@ async function renew() {
   if (current && news.dataset.refresh.endsWith("?")) news.dataset.refresh = current; // the page began without numbers
   if (current) lower(news, current);
   for (const part of fresh.querySelectorAll("[data-live]")) update(at(part.id), part);
-  for (const row of fresh.querySelectorAll("[data-cells]")) [...row.cells].forEach((cell, i) => update(at(row.id)?.cells[i], cell));
+  for (const row of fresh.querySelectorAll("[data-cells]")) {
+    [...row.cells].forEach((cell, i) => update(at(row.id)?.cells[i], cell));
+  }
   document.title = (news.textContent ? "(!) " : "") + title;
   setTimeout(renew, document.hidden ? 30000 : 3000);
 }
@@ -87,7 +102,8 @@ const sizes = { w: 7n * day, d: day, h: 3600n * second, m: 60n * second, s: seco
 
 // parseDelay parses delays such as "1d12h" and "1.5s". It returns null for other texts.
 function parseDelay(text) {
-  let delay = 0n, read = "";
+  let delay = 0n;
+  let read = "";
   for (const [part, whole, rest = "", size] of text.matchAll(/(\d+)(?:\.(\d+))?(ms|us|µs|ns|[wdhms])/g)) {
     read += part;
     delay += BigInt(whole + rest) * sizes[size] / 10n ** BigInt(rest.length);
@@ -120,8 +136,11 @@ function unitsOf(delay, unit, levels, slack = 0) {
 }
 
 function explain() {
-  const form = at("explain"), drag = at("drag"), rows = [...document.querySelectorAll(".bits tbody tr")];
-  const unit = BigInt(form.dataset.unit), delay = parseDelay(form.elements.delay.value.trim());
+  const form = at("explain");
+  const drag = at("drag");
+  const rows = [...document.querySelectorAll(".bits tbody tr")];
+  const unit = BigInt(form.dataset.unit);
+  const delay = parseDelay(form.elements.delay.value.trim());
   const units = delay === null ? null : unitsOf(delay, unit, rows.length, Number(form.dataset.slack));
   at("problem").hidden = units !== null;
   at("answer").hidden = units === null;
@@ -142,14 +161,21 @@ function explain() {
 }
 
 if (at("explain")) {
-  const form = at("explain"), drag = at("drag"), levels = document.querySelectorAll(".bits tbody tr").length;
+  const form = at("explain");
+  const drag = at("drag");
+  const levels = document.querySelectorAll(".bits tbody tr").length;
   drag.hidden = false;
   explain();
   drag.addEventListener("input", () => { // logarithmic
     const units = BigInt(Math.floor(2 ** (drag.value / drag.max * levels)));
-    form.elements.delay.value = inWords((units - (units >> BigInt(levels))) * BigInt(form.dataset.unit));
+    // The slider's right end is one unit beyond the longest delay. Elsewhere, excess is 0.
+    const excess = units >> BigInt(levels);
+    form.elements.delay.value = inWords((units - excess) * BigInt(form.dataset.unit));
     explain();
   });
   form.elements.delay.addEventListener("input", explain);
-  form.addEventListener("submit", (event) => { event.preventDefault(); explain(); });
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    explain();
+  });
 }

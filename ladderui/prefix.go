@@ -42,14 +42,18 @@ type prefixPage struct {
 func newPrefixPage(r *request) *prefixPage {
 	query := r.URL.Query()
 	return &prefixPage{
-		Destination: query.Get("destination"), Prefix: query.Get("prefix"), Action: query.Get("action"),
-		ByInput: strings.TrimSpace(query.Get("by")), MayChange: r.mayChange,
+		Destination: query.Get("destination"),
+		Prefix:      query.Get("prefix"),
+		Action:      query.Get("action"),
+		ByInput:     strings.TrimSpace(query.Get("by")),
+		MayChange:   r.mayChange,
 	}
 }
 
 // Link returns the URL of this page. The arguments are name-value pairs of parameters to change.
 func (p *prefixPage) Link(changes ...string) template.URL {
-	return pageURL("prefix", append([]string{"destination", p.Destination, "prefix", p.Prefix, "action", p.Action, "by", p.ByInput}, changes...)...)
+	pairs := []string{"destination", p.Destination, "prefix", p.Prefix, "action", p.Action, "by", p.ByInput}
+	return pageURL("prefix", append(pairs, changes...)...)
 }
 
 // Shift describes p.By, for example as "3h later" or "1d earlier".
@@ -79,7 +83,8 @@ func (p *prefixPage) validate() (err error) {
 // showPrefix shows the form, the confirmation or the result. After a failed POST, it asks for
 // confirmation again.
 func (h *handler) showPrefix(r *request) (_ any, err error) {
-	page, query := newPrefixPage(r), r.URL.Query()
+	page := newPrefixPage(r)
+	query := r.URL.Query()
 	if !page.MayChange {
 		return page, nil
 	}
@@ -94,7 +99,8 @@ func (h *handler) showPrefix(r *request) (_ any, err error) {
 	case done != nil:
 		changed, _ := strconv.Atoi(query.Get("changed"))
 		late, _ := strconv.Atoi(query.Get("late"))
-		page.Receipt, page.Changes = done, timer.Changes{Changed: changed, TooLate: late}
+		page.Receipt = done
+		page.Changes = timer.Changes{Changed: changed, TooLate: late}
 		return page, nil
 	default:
 		if err := h.previewPrefix(r.Context(), page); err != nil || page.Count > 0 {
@@ -118,7 +124,8 @@ func (h *handler) previewPrefix(ctx context.Context, page *prefixPage) (err erro
 			page.Sentinel = e
 		}
 	}
-	page.Sample, page.NeedsConfirmation = entries[:min(len(entries), sampleSize)], true
+	page.Sample = entries[:min(len(entries), sampleSize)]
+	page.NeedsConfirmation = true
 	return nil
 }
 
@@ -134,9 +141,11 @@ func (h *handler) changeByPrefix(r *request) (template.URL, error) {
 			return "", fmt.Errorf("nothing was done: %w", err)
 		}
 		var c timer.Changes
-		kind, filter := actionCancelTimers, describePrefix(page.Destination, page.Prefix)
+		kind := actionCancelTimers
+		filter := describePrefix(page.Destination, page.Prefix)
 		if page.Action == "move" {
-			kind, filter = actionMoveTimers, filter+", to "+page.Shift()
+			kind = actionMoveTimers
+			filter += ", to " + page.Shift()
 		}
 		maybeApplied, err := h.inTransaction(ctx, func(db timer.DB) (err error) {
 			if page.Action == "move" {
@@ -177,7 +186,8 @@ func (h *handler) checkUnchanged(ctx context.Context, page *prefixPage, form url
 		return err
 	}
 	entries, err := h.timersWithKey(ctx, page.Destination, key)
-	if err == nil && !slices.ContainsFunc(entries, func(e timer.Entry) bool { return strconv.FormatInt(e.Due.UnixMicro(), 10) == form.Get("due") }) {
+	sameDue := func(e timer.Entry) bool { return strconv.FormatInt(e.Due.UnixMicro(), 10) == form.Get("due") }
+	if err == nil && !slices.ContainsFunc(entries, sameDue) {
 		err = errors.New("these timers have changed since they were counted, and may have been moved already: check their times")
 	}
 	return err

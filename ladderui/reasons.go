@@ -29,9 +29,12 @@ type reasonRow struct {
 func newReasonTable(all []*overview.Reason, n int, d *overview.Journal, p period) reasonTable {
 	t := reasonTable{More: max(0, len(all)-n), Period: p, HasJournal: d != nil}
 	for _, r := range all[:min(n, len(all))] {
-		row, inGroup := &reasonRow{Reason: r}, overview.GroupMatcher(r.ID)
+		row := &reasonRow{Reason: r}
+		inGroup := overview.GroupMatcher(r.ID)
 		if d != nil {
-			c := p.failureChart(d.At, d.Failures(p.start(d.At)), func(f ops.Failures) bool { return f.Queue == r.Queue && inGroup(f.Cause) })
+			failures := d.Failures(p.start(d.At))
+			matchesReason := func(f ops.Failures) bool { return f.Queue == r.Queue && inGroup(f.Cause) }
+			c := p.failureChart(d.At, failures, matchesReason)
 			for _, b := range c.Bars {
 				row.Trend = append(row.Trend, sum(b.Values))
 			}

@@ -25,7 +25,8 @@ func (h *handler) handleOverviewButton(r *request) (done string, err error) {
 	case action == "pause":
 		done, err = h.pause(ctx, r, queue)
 	case action == "resume":
-		done, err = queue+" is resumed. Its consumers start within five seconds.", h.auditedOperator(r, "").Resume(ctx, queue)
+		err = h.auditedOperator(r, "").Resume(ctx, queue)
+		done = queue + " is resumed. Its consumers start within five seconds."
 	case action == "realign":
 		return h.realign(r)
 	default:
@@ -40,7 +41,8 @@ func (h *handler) handleOverviewButton(r *request) (done string, err error) {
 // pause pauses a queue for the duration that the user has entered, or else indefinitely.
 func (h *handler) pause(ctx context.Context, r *request, queue string) (done string, err error) {
 	const then = " Its consumers stop taking messages within 20 seconds."
-	typed, note := strings.TrimSpace(r.PostForm.Get("for")), strings.TrimSpace(r.PostForm.Get("note"))
+	typed := strings.TrimSpace(r.PostForm.Get("for"))
+	note := strings.TrimSpace(r.PostForm.Get("note"))
 	if err := checkNote(note); err != nil {
 		return "", fmt.Errorf("nothing was done: %w", err)
 	}

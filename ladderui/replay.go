@@ -54,7 +54,8 @@ func (*handler) redirectToConfirm(r *request) (template.URL, error) {
 	if err != nil || verb == "" {
 		return "", nil //nolint:nilerr // showMessages reports the error
 	}
-	link, checked := s.Link("confirm", "do", verb, "to", r.PostForm.Get("to")), r.PostForm["id"]
+	link := s.Link("confirm", "do", verb, "to", r.PostForm.Get("to"))
+	checked := r.PostForm["id"]
 	switch {
 	case scope == "all":
 		return link, nil
@@ -85,7 +86,12 @@ func (h *handler) replayOrDropOne(r *request, q queue, s selection) (done string
 	if verb == "" || !ok {
 		return "", errUnknownAction(r)
 	}
-	action := messageAction{verb: verb, keys: []messageKey{k}, overrideTarget: strings.TrimSpace(r.PostForm.Get("to")), filter: h.describeMessage(r, q, k)}
+	action := messageAction{
+		verb:           verb,
+		keys:           []messageKey{k},
+		overrideTarget: strings.TrimSpace(r.PostForm.Get("to")),
+		filter:         h.describeMessage(r, q, k),
+	}
 	return h.replayOrDrop(r, q, s, action)
 }
 
@@ -113,7 +119,8 @@ func (h *handler) replayOrDrop(r *request, q queue, s selection, action messageA
 	if action.note != "" {
 		note = action.note + " (" + note + ")"
 	}
-	c, read := newPendingKeys(action.keys), 0
+	c := newPendingKeys(action.keys)
+	read := 0
 	takes := func(m message, selected bool) bool {
 		read++
 		progress(read)

@@ -60,7 +60,8 @@ func (h *handler) listSchedules(ctx context.Context, page *schedulePage) (err er
 	return page.fill(func(destination string, options timer.ListOptions) (keys []string, err error) {
 		entries, err := h.Timers.Schedules(ctx, h.Database, destination, options)
 		for _, e := range entries {
-			page.Schedules, keys = append(page.Schedules, listedSchedule{e, destination}), append(keys, e.Key)
+			page.Schedules = append(page.Schedules, listedSchedule{e, destination})
+			keys = append(keys, e.Key)
 		}
 		return keys, err
 	})
@@ -75,11 +76,17 @@ func (h *handler) changeSchedule(r *request) (key, done string, err error) {
 	var kind ops.ActionKind
 	switch r.PostForm.Get("do") {
 	case "pause":
-		change, kind, done = h.Timers.PauseRepeat, actionPauseSchedule, "is paused. Runs that are already on their way still arrive."
+		change = h.Timers.PauseRepeat
+		kind = actionPauseSchedule
+		done = "is paused. Runs that are already on their way still arrive."
 	case "resume":
-		change, kind, done = h.Timers.ResumeRepeat, actionResumeSchedule, "is resumed."
+		change = h.Timers.ResumeRepeat
+		kind = actionResumeSchedule
+		done = "is resumed."
 	case "end":
-		change, kind, done = h.Timers.EndRepeat, actionEndSchedule, "is ended. A program that calls `Repeat` at its start creates it again."
+		change = h.Timers.EndRepeat
+		kind = actionEndSchedule
+		done = "is ended. A program that calls `Repeat` at its start creates it again."
 	default:
 		return "", "", errUnknownAction(r)
 	}

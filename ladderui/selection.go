@@ -33,8 +33,13 @@ const maxSearchBytes = 1000
 func parseSelection(r *request) (s selection, err error) {
 	typed := func(name string) string { return strings.TrimSpace(r.FormValue(name)) }
 	s = selection{
-		Queue: r.FormValue("queue"), Group: r.FormValue("group"),
-		Text: typed("search"), Except: typed("except"), Since: typed("since"), Until: typed("until"), Zone: typed("zone"),
+		Queue:  r.FormValue("queue"),
+		Group:  r.FormValue("group"),
+		Text:   typed("search"),
+		Except: typed("except"),
+		Since:  typed("since"),
+		Until:  typed("until"),
+		Zone:   typed("zone"),
 	}
 	if n := max(len(s.Text), len(s.Except)); n > maxSearchBytes {
 		return s, fmt.Errorf("the text to search for has %s: must have at most %s", humanize.Count(n, "byte"), humanize.Number(maxSearchBytes))
@@ -42,7 +47,8 @@ func parseSelection(r *request) (s selection, err error) {
 	if s.zone, err = parseZone(s.Zone); err != nil {
 		return s, err
 	}
-	s.Since, s.Until = toAbsoluteTime(s.Since, s.zone), toAbsoluteTime(s.Until, s.zone)
+	s.Since = toAbsoluteTime(s.Since, s.zone)
+	s.Until = toAbsoluteTime(s.Until, s.zone)
 	s.filter = ops.Filter{Text: s.Text, Except: s.Except}
 	s.ForKey, s.filter.Key = parseForKey(r)
 	s.filter.Since, s.filter.Until, err = commandline.ParsePeriod(s.Since, s.Until, s.zone, time.Now())
@@ -83,7 +89,16 @@ func (s selection) HasFilter() bool { return s.ForKey+s.Text+s.Except+s.Since+s.
 // Link returns the URL of a page with the selection. Further arguments are name-value pairs that
 // add or replace URL parameters.
 func (s selection) Link(page string, more ...string) template.URL {
-	pairs := []string{"queue", s.Queue, "group", s.Group, "for-key", s.ForKey, "search", s.Text, "except", s.Except, "since", s.Since, "until", s.Until, "zone", s.Zone}
+	pairs := []string{
+		"queue", s.Queue,
+		"group", s.Group,
+		"for-key", s.ForKey,
+		"search", s.Text,
+		"except", s.Except,
+		"since", s.Since,
+		"until", s.Until,
+		"zone", s.Zone,
+	}
 	return pageURL(page, append(pairs, more...)...)
 }
 

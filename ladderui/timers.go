@@ -39,7 +39,8 @@ func (p *timerPage) Runs() []timer.Run {
 type listedTimer struct{ timer.DueEntry }
 
 func (t listedTimer) Text() string {
-	body, cut := t.Body, t.Size > len(t.Body)
+	body := t.Body
+	cut := t.Size > len(t.Body)
 	for i := 1; cut && i < utf8.UTFMax && !utf8.Valid(body); i++ { // truncation may have split a UTF-8 sequence
 		body = t.Body[:len(t.Body)-i]
 	}
@@ -52,7 +53,8 @@ func (t listedTimer) Text() string {
 
 // showTimers lists timers. On a POST, it first changes one.
 func (h *handler) showTimers(r *request) (_ any, err error) {
-	ctx, page := r.Context(), &timerPage{listing: newListing(r, "timers")}
+	ctx := r.Context()
+	page := &timerPage{listing: newListing(r, "timers")}
 	if r.isPost() {
 		r.writeKeyResult(h.changeTimer(r, page))
 	}
@@ -78,7 +80,11 @@ func (h *handler) listTimers(ctx context.Context, page *timerPage) error {
 	if err != nil {
 		return err
 	}
-	entries, err := h.Timers.ListDue(ctx, h.Database, page.Filter, timer.DueOptions{After: after, Limit: keysPerPage + 1, BodyBytes: timerPreviewBytes})
+	entries, err := h.Timers.ListDue(ctx, h.Database, page.Filter, timer.DueOptions{
+		After:     after,
+		Limit:     keysPerPage + 1,
+		BodyBytes: timerPreviewBytes,
+	})
 	if err != nil {
 		return err
 	}
@@ -89,9 +95,11 @@ func (h *handler) listTimers(ctx context.Context, page *timerPage) error {
 	if len(entries) > keysPerPage {
 		entries = entries[:keysPerPage]
 		last := entries[keysPerPage-1]
-		page.Next = page.First("from", last.Destination, "after", last.Key, "due", last.Due.UTC().Format(time.RFC3339Nano), "id", last.MessageID)
+		due := last.Due.UTC().Format(time.RFC3339Nano)
+		page.Next = page.First("from", last.Destination, "after", last.Key, "due", due, "id", last.MessageID)
 	}
-	page.Total, page.Loaded = total[0], true
+	page.Total = total[0]
+	page.Loaded = true
 	for _, e := range entries {
 		page.Timers = append(page.Timers, listedTimer{e})
 	}
@@ -101,7 +109,9 @@ func (h *handler) listTimers(ctx context.Context, page *timerPage) error {
 // pageCursor returns the last timer of the previous page. If the URL has no due time, the timer is
 // looked up by its key. If that timer no longer exists, the list starts from the beginning.
 func (h *handler) pageCursor(ctx context.Context, l *listing) (e timer.DueEntry, err error) {
-	e.Destination, e.Key, e.MessageID = l.afterDestination, l.afterKey, l.afterID
+	e.Destination = l.afterDestination
+	e.Key = l.afterKey
+	e.MessageID = l.afterID
 	switch {
 	case l.afterDue != "":
 		if e.Due, err = time.Parse(time.RFC3339Nano, l.afterDue); err != nil {
@@ -118,7 +128,8 @@ func (h *handler) pageCursor(ctx context.Context, l *listing) (e timer.DueEntry,
 
 // addForecast adds the charts, and the schedules that run in the selected period.
 func (h *handler) addForecast(ctx context.Context, page *timerPage, now time.Time) error {
-	hours, days := hourlyChart(&page.listing, now), dailyChart(&page.listing, now)
+	hours := hourlyChart(&page.listing, now)
+	days := dailyChart(&page.listing, now)
 	if _, err := h.fillDueCharts(ctx, page.Filter, &hours, &days); err != nil {
 		return err
 	}
@@ -135,7 +146,8 @@ func (h *handler) addForecast(ctx context.Context, page *timerPage, now time.Tim
 
 // changeTimer cancels, moves or resends the timer that the form names.
 func (h *handler) changeTimer(r *request, page *timerPage) (key, done string, err error) {
-	ctx, destination := r.Context(), r.PostForm.Get("destination")
+	ctx := r.Context()
+	destination := r.PostForm.Get("destination")
 	if key, err = url.QueryUnescape(r.PostForm.Get("key")); err != nil {
 		return "", "", err
 	}
@@ -170,12 +182,15 @@ func (h *handler) cancelTimer(r *request, destination, key string) (string, erro
 	if err != nil {
 		return "", err
 	}
-	done, changed := timerGoneText, 0
+	done := timerGoneText
+	changed := 0
 	switch {
 	case verdict == timer.Cancelled:
-		done, changed = "is cancelled: its message will not be sent.", 1
+		done = "is cancelled: its message will not be sent."
+		changed = 1
 	case verdict == timer.TooLate && slices.ContainsFunc(before, isUnsendable) && !slices.ContainsFunc(before, isBeingSent):
-		done, changed = "is cancelled, but an earlier attempt may have delivered its message.", 1
+		done = "is cancelled, but an earlier attempt may have delivered its message."
+		changed = 1
 	case verdict == timer.TooLate:
 		done = "is already being sent: it is too late."
 	}
@@ -189,16 +204,19 @@ func (h *handler) moveTimer(r *request, destination, key string) (string, error)
 		return "", err
 	}
 	verdict, err := h.Timers.Move(r.Context(), h.Database, destination, key, due)
-	done, changed := timerGoneText, 0
+	done := timerGoneText
+	changed := 0
 	switch {
 	case err != nil:
 		return "", err
 	case verdict == timer.Moved:
-		done, changed = "is due "+commandline.FromNow(time.Until(due))+", at "+formatUTC(due)+" UTC.", 1
+		done = "is due " + commandline.FromNow(time.Until(due)) + ", at " + formatUTC(due) + " UTC."
+		changed = 1
 	case verdict == timer.TooLate:
 		done = "is already being sent, is unsendable or was resent: it is too late."
 	}
-	h.auditedOperator(r, describeKeys(destination, key)+", to "+formatUTC(due)+" UTC").NoteAction(r.Context(), actionMoveTimers, changed)
+	filter := describeKeys(destination, key) + ", to " + formatUTC(due) + " UTC"
+	h.auditedOperator(r, filter).NoteAction(r.Context(), actionMoveTimers, changed)
 	return done, nil
 }
 

@@ -37,7 +37,8 @@ func newWaitingSummary(report *ops.Report) waitingSummary {
 	for _, l := range slices.Backward(report.Levels) {
 		shown := levelBar{Wait: l.Wait, AllDueWithin: 2*l.Wait - report.Levels[0].Wait, Ready: humanize.Optional(nil)}
 		if l.Ready != nil {
-			shown.Ready, shown.Width = humanize.Number(*l.Ready+l.Unacknowledged+l.Stuck), barWidth(*l.Ready)
+			shown.Ready = humanize.Number(*l.Ready + l.Unacknowledged + l.Stuck)
+			shown.Width = barWidth(*l.Ready)
 		}
 		if shown.Ready != "0" {
 			w.Levels = append(w.Levels, shown)
