@@ -71,13 +71,21 @@ func sendMail(int, time.Duration) error {
 
 // consume runs the service's consumer and publishes sample messages until ctx ends.
 func (s service) consume(ctx context.Context, l *ladder.Ladder, rabbit *ladder.Connection, publisher *ladder.Publisher) error {
-	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: rabbit, Queue: s.queue, Destinations: []string{s.destination}, Concurrency: 1})
+	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
+		Connection:   rabbit,
+		Queue:        s.queue,
+		Destinations: []string{s.destination},
+		Concurrency:  1,
+	})
 	if err != nil {
 		return err
 	}
 	ctx, stop := context.WithCancel(ctx)
 	publishing := make(chan struct{})
-	defer func() { stop(); <-publishing }()
+	defer func() {
+		stop()
+		<-publishing
+	}()
 	go func() {
 		defer close(publishing)
 		select {
@@ -97,13 +105,18 @@ func (s service) consume(ctx context.Context, l *ladder.Ladder, rabbit *ladder.C
 }
 
 func (s service) publish(ctx context.Context, publisher *ladder.Publisher) {
-	for order, ticks := 1, time.Tick(s.publishInterval); ctx.Err() == nil; order++ {
-		destination, delay := s.destination, rand.N(s.maxDelay)
+	ticks := time.Tick(s.publishInterval)
+	for order := 1; ctx.Err() == nil; order++ {
+		destination := s.destination
+		delay := rand.N(s.maxDelay)
 		if s.destination == "email.welcome" && order%200 == 1 {
-			destination, delay = "email.welcom", 0 // a typo: no queue is bound to it
+			destination = "email.welcom" // a typo: no queue is bound to it
+			delay = 0
 		}
 		err := publisher.PublishDelayed(ctx, destination, delay, amqp.Publishing{
-			MessageId: fmt.Sprint(s.destination, "-", order), ContentType: "application/json", Body: fmt.Appendf(nil, `{"order":%d,"language":"en"}`, order),
+			MessageId:   fmt.Sprint(s.destination, "-", order),
+			ContentType: "application/json",
+			Body:        fmt.Appendf(nil, `{"order":%d,"language":"en"}`, order),
 		})
 		if err != nil && ctx.Err() == nil {
 			slog.Error(err.Error())
