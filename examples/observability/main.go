@@ -201,7 +201,8 @@ func (s *service) remind(_ context.Context, d *ladder.Delivery) error {
 // publish publishes reminders until ctx ends.
 func (s *service) publish(ctx context.Context, publisher *ladder.Publisher) {
 	for n := 1; ctx.Err() == nil; n++ {
-		destination, message := "reminder.due", amqp.Publishing{Body: fmt.Appendf(nil, "reminder %d", n)}
+		destination := "reminder.due"
+		message := amqp.Publishing{Body: fmt.Appendf(nil, "reminder %d", n)}
 		delay := min(time.Duration(rand.ExpFloat64()*float64(s.delay)), 5*time.Minute) // most are short, some are long
 		switch {
 		case n%20 == 0:
