@@ -93,7 +93,9 @@ func run(ctx context.Context, rabbitURL, databaseURL string, trial time.Duration
 	if err := errors.Join(err, timers.Migrate(ctx, pool)); err != nil {
 		return err
 	}
-	s, end := &service{pool, timers}, time.Now().Add(trial) // Ann buys, Ben gets more time, Cleo does nothing
+	s := &service{pool, timers}
+	end := time.Now().Add(trial)
+	// Ann buys, Ben gets more time, and Cleo does nothing.
 	if err := errors.Join(s.setEnd(ctx, "ann", end), s.setEnd(ctx, "ben", end), s.setEnd(ctx, "cleo", end),
 		s.buy(ctx, "ann"), s.setEnd(ctx, "ben", end.Add(notice/2))); err != nil {
 		return err
