@@ -182,8 +182,11 @@ func (i *Inspection) collect(ctx context.Context, o metric.Observer) error {
 func (i *Inspection) startIfDue() <-chan struct{} {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.closed || i.running != nil || !i.lastStart.IsZero() && time.Since(i.lastStart) < i.config.MinInterval {
+	if i.closed || i.running != nil {
 		return i.running
+	}
+	if !i.lastStart.IsZero() && time.Since(i.lastStart) < i.config.MinInterval {
+		return nil
 	}
 	i.lastStart = time.Now()
 	running := make(chan struct{})
@@ -193,7 +196,8 @@ func (i *Inspection) startIfDue() <-chan struct{} {
 		report := i.inspect()
 		i.mu.Lock()
 		defer i.mu.Unlock()
-		i.report, i.running = report, nil
+		i.report = report
+		i.running = nil
 	})
 	return running
 }

@@ -225,7 +225,9 @@ type publishSpanKey struct{}
 // different trace, the new span only links to the earlier span.
 func (o *Observer) Publishing(ctx context.Context, m ladder.OutgoingMessage) context.Context {
 	var links []trace.Link
-	current, stored := trace.SpanContextFromContext(ctx), trace.SpanContextFromContext(o.propagator.Extract(ctx, headerCarrier(m.Headers)))
+	current := trace.SpanContextFromContext(ctx)
+	extracted := o.propagator.Extract(ctx, headerCarrier(m.Headers))
+	stored := trace.SpanContextFromContext(extracted)
 	switch {
 	case !stored.IsValid():
 	case !current.IsValid():
@@ -233,8 +235,9 @@ func (o *Observer) Publishing(ctx context.Context, m ladder.OutgoingMessage) con
 	case stored.TraceID() != current.TraceID():
 		links = append(links, trace.Link{SpanContext: stored})
 	}
-	spanned, span := o.startPublishSpan(ctx, m.Exchange, m.Destination, m.MessageID, trace.WithLinks(links...),
-		trace.WithAttributes(keyBodySize.Int(m.BodyBytes), keyNotBefore.String(m.NotBefore.UTC().Format(time.RFC3339Nano))))
+	notBefore := m.NotBefore.UTC().Format(time.RFC3339Nano)
+	attributes := trace.WithAttributes(keyBodySize.Int(m.BodyBytes), keyNotBefore.String(notBefore))
+	spanned, span := o.startPublishSpan(ctx, m.Exchange, m.Destination, m.MessageID, trace.WithLinks(links...), attributes)
 	o.propagator.Inject(spanned, headerCarrier(m.Headers))
 	return context.WithValue(spanned, publishSpanKey{}, span)
 }
@@ -258,7 +261,8 @@ func (o *Observer) Published(ctx context.Context, e ladder.PublishEvent) {
 	span, ok := ctx.Value(publishSpanKey{}).(trace.Span)
 	if !ok {
 		// The Publishing method has not started a span, for example for an invalid message.
-		_, span = o.startPublishSpan(ctx, e.Exchange, e.Destination, e.MessageID, trace.WithTimestamp(time.Now().Add(-e.Duration)))
+		start := time.Now().Add(-e.Duration)
+		_, span = o.startPublishSpan(ctx, e.Exchange, e.Destination, e.MessageID, trace.WithTimestamp(start))
 	}
 	defer span.End()
 	span.SetAttributes(keyLevel.Int(e.Level), keyHops.Int(e.Hops), keyAttempts.Int(e.Attempts))
@@ -382,7 +386,8 @@ func handlerErrorType(err error) (kind string) {
 
 // Handled records an attempt to handle a message.
 func (o *Observer) Handled(ctx context.Context, e ladder.HandleEvent) {
-	queue, kind := keyDestination.String(e.Queue), handlerErrorType(e.Err)
+	queue := keyDestination.String(e.Queue)
+	kind := handlerErrorType(e.Err)
 	result := []attribute.KeyValue{queue, keyOperationName.String("process"), keyOutcome.String(string(e.Outcome))}
 	if e.Postponed { // omit the attribute if false, so that other attempts keep their existing time series
 		result = append(result, keyPostponed.Bool(true))
