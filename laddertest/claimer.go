@@ -42,7 +42,8 @@ func (c *Claimer) Claim(ctx context.Context, key, holder string) (first bool, er
 	if c.completed[key] {
 		return false, nil
 	}
-	if held, ok := c.held[key]; ok && (held.expires.IsZero() || time.Now().Before(held.expires)) {
+	held, claimed := c.held[key]
+	if claimed && (held.expires.IsZero() || time.Now().Before(held.expires)) {
 		return false, middleware.ErrClaimHeld
 	}
 	if c.held == nil {

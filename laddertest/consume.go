@@ -68,7 +68,8 @@ func (b *Broker) deliver(q *queue, e *entry) (deferred bool) {
 	raw.DeliveryTag = c.lastDeliveryTag
 	raw.Acknowledger = &acknowledger{b, q, e}
 	raw.Redelivered = e.deliveryCount > 0
-	raw.Headers, raw.Body = decodedHeaders(raw.Headers), append([]byte{}, raw.Body...)
+	raw.Headers = decodedHeaders(raw.Headers)
+	raw.Body = append([]byte{}, raw.Body...)
 	if e.deliveryCount > 0 && c.config.QueueArguments["x-queue-type"] == string(ladder.Quorum) {
 		raw.Headers["x-delivery-count"] = int64(e.deliveryCount)
 	}

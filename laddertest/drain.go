@@ -134,7 +134,12 @@ func (c *deliveryLimiter) markDeferred(q *queue, e *entry) {
 
 // earlier returns the earlier of two times. The zero time means never.
 func earlier(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
+	switch {
+	case a.IsZero():
+		return b
+	case b.IsZero():
+		return a
+	case b.Before(a):
 		return b
 	}
 	return a
@@ -163,7 +168,8 @@ func (b *Broker) startDelivering(draining bool) (drain relay.Drain, ok bool) {
 func (b *Broker) stopDelivering() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.delivering, b.drain = false, 0
+	b.delivering = false
+	b.drain = 0
 }
 
 // sleep moves the clock to the given time, or until a message is published or a timer changes.

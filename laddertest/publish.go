@@ -63,7 +63,8 @@ func (s sender) Send(ctx context.Context, m *confirm.Message) error {
 	if m.Exchange, m.Key, err = m.Path.Route(); err != nil {
 		return err
 	}
-	m.Attempts, m.Publishing.Body = 1, slices.Clone(m.Publishing.Body)
+	m.Attempts = 1
+	m.Publishing.Body = slices.Clone(m.Publishing.Body)
 	key, msg := m.Key, m.Publishing
 	if _, ok := wire.ExchangeInKey(key); ok {
 		key, msg = m.Path.Stamp(key)
@@ -122,7 +123,15 @@ func (b *Broker) accept(exchange, key string, msg amqp.Publishing, consumerQueue
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
-	m := &message{due: now, origin: origin, exchange: exchange, key: key, target: key, direct: exchange == "", publishing: msg}
+	m := &message{
+		due:        now,
+		origin:     origin,
+		exchange:   exchange,
+		key:        key,
+		target:     key,
+		direct:     exchange == "",
+		publishing: msg,
+	}
 	record := Published{At: now, Destination: key, Publishing: msg}
 	record.Publishing.Headers = maps.Clone(msg.Headers)
 	wire.RestoreOriginals(record.Publishing.Headers, &record.Publishing.ReplyTo, &record.Publishing.Type)
@@ -132,18 +141,22 @@ func (b *Broker) accept(exchange, key string, msg amqp.Publishing, consumerQueue
 		}
 		record.Queue = key
 	} else {
-		units, destination, err := b.ladder.ParseKey(wire.LadderKey(&amqp.Delivery{RoutingKey: key, Headers: msg.Headers}))
+		ladderKey := wire.LadderKey(&amqp.Delivery{RoutingKey: key, Headers: msg.Headers})
+		units, destination, err := b.ladder.ParseKey(ladderKey)
 		if err != nil {
 			return err
 		}
-		m.units, m.target = units, destination
+		m.units = units
+		m.target = destination
 		m.due = now.Add(time.Duration(units) * b.ladder.Config().Unit)
 		m.toExchange, _ = wire.ExchangeInKey(destination)
-		if record.Exchange = m.toExchange; m.toExchange == "" {
+		record.Exchange = m.toExchange
+		if m.toExchange == "" {
 			record.Destination = destination
 		}
 		if consumerQueue != nil {
-			record.Queue, record.Retry = consumerQueue.name, true
+			record.Queue = consumerQueue.name
+			record.Retry = true
 		}
 	}
 	if ms, ok := msg.Headers[ladder.HeaderNotBefore].(int64); ok {
@@ -200,7 +213,15 @@ func (b *Broker) enqueue(call, queue, exchange, key string, msg amqp.Publishing)
 	if b.queues[queue] == nil {
 		b.t.Fatalf("laddertest: %s: there is no such queue: call Consume or Bind first", call)
 	}
-	b.addWaiting(&message{due: time.Now(), origin: origin, exchange: exchange, key: key, target: queue, direct: true, publishing: msg})
+	b.addWaiting(&message{
+		due:        time.Now(),
+		origin:     origin,
+		exchange:   exchange,
+		key:        key,
+		target:     queue,
+		direct:     true,
+		publishing: msg,
+	})
 }
 
 // copyPublishing returns a copy of a message as RabbitMQ stores it, or an error if AMQP cannot

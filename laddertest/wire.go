@@ -46,13 +46,19 @@ func newDelivery(l *ladder.Ladder, m *message) amqp.Delivery {
 // addDeaths adds the x-death headers that RabbitMQ writes as a message expires in one delay queue
 // after another. It returns the exchange that the message was last dead-lettered to.
 func addDeaths(l *ladder.Ladder, m *message, headers amqp.Table) string {
-	exchange, at := m.exchange, m.due.Add(-time.Duration(m.units)*l.Config().Unit)
+	exchange := m.exchange
+	delay := time.Duration(m.units) * l.Config().Unit
+	at := m.due.Add(-delay)
 	var deaths []any
 	for level, wait := range l.Waits(m.units) {
 		at = at.Add(wait)
 		death := amqp.Table{
-			"count": int64(1), "reason": "expired", "queue": l.Level(level), "time": table.Time(at),
-			"exchange": exchange, "routing-keys": []any{m.key},
+			"count":        int64(1),
+			"reason":       "expired",
+			"queue":        l.Level(level),
+			"time":         table.Time(at),
+			"exchange":     exchange,
+			"routing-keys": []any{m.key},
 		}
 		deaths = slices.Insert(deaths, 0, any(death))
 		for key, value := range map[string]string{"queue": l.Level(level), "exchange": exchange, "reason": "expired"} {
