@@ -71,7 +71,8 @@ func (p *Publisher) Close() error { return p.publisher.Close(context.Background(
 // passed. The due time plus a second is never too early, and neither is the full duration from now,
 // so delayOf uses the earlier of these two.
 func delayOf(metadata message.Metadata) (time.Duration, error) {
-	until, duration := metadata.Get(delay.DelayedUntilKey), metadata.Get(delay.DelayedForKey)
+	until := metadata.Get(delay.DelayedUntilKey)
+	duration := metadata.Get(delay.DelayedForKey)
 	if until == "" && duration == "" {
 		return 0, nil
 	}

@@ -105,7 +105,10 @@ func (s *Subscriber) SubscribeInitialize(topic string) error {
 	ctx, cancel := context.WithTimeout(s.ctx, startTimeout)
 	defer cancel()
 	return operator.Declare(ctx, ops.ConsumerObjects{
-		Queue: queue, Arguments: s.config.QueueArguments, FailedQueue: s.config.FailedQueue, Destinations: []string{topic},
+		Queue:        queue,
+		Arguments:    s.config.QueueArguments,
+		FailedQueue:  s.config.FailedQueue,
+		Destinations: []string{topic},
 	})
 }
 
