@@ -84,7 +84,8 @@ func Deduplicate(claimer Claimer, logger *slog.Logger) func(ladder.Handler) ladd
 			if d.MessageId == "" {
 				return handler(ctx, d)
 			}
-			key, holder := d.Queue+"/"+d.MessageId, rand.Text()
+			key := d.Queue + "/" + d.MessageId
+			holder := rand.Text()
 			first, err := claimer.Claim(ctx, key, holder)
 			switch {
 			case err != nil:
@@ -103,12 +104,14 @@ func Deduplicate(claimer Claimer, logger *slog.Logger) func(ladder.Handler) ladd
 				ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 				defer cancel()
 				if handled {
-					if failed := callWithRecover(ctx, func() error { return claimer.Complete(ctx, key, holder) }); failed != nil {
+					complete := func() error { return claimer.Complete(ctx, key, holder) }
+					if failed := callWithRecover(ctx, complete); failed != nil {
 						logger.ErrorContext(ctx, "ladder: completing a claim failed", "key", key, "error", failed)
 					}
 					return
 				}
-				if failed := callWithRecover(ctx, func() error { return claimer.Release(ctx, key, holder) }); failed != nil {
+				release := func() error { return claimer.Release(ctx, key, holder) }
+				if failed := callWithRecover(ctx, release); failed != nil {
 					err = errors.Join(err, fmt.Errorf("ladder: release %s: %w", key, failed))
 				}
 			}()
