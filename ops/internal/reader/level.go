@@ -12,6 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
@@ -60,7 +61,12 @@ func (l *Level) Remove(raw *amqp.Delivery) { l.removed[raw.DeliveryTag] = true }
 func (l *Level) get(ctx context.Context, f func([]amqp.Delivery) error) (found bool, err error) {
 	var raw amqp.Delivery
 	err = l.Session.Call(ctx, func() (err error) {
-		raw, found, err = l.Session.Channel.Get(l.Queue, false)
+		if l.HasKept() {
+			// Requeue will wake the dead-letter worker. A subscription could change the order.
+			raw, found, err = l.Session.Channel.Get(l.Queue, false)
+		} else {
+			raw, found, err = getAndWake(l.Session, l.Queue)
+		}
 		return err
 	})
 	l.redelivered = raw.Redelivered
@@ -208,10 +214,35 @@ func Peek(ctx context.Context, s *session.Session, queue string) (first amqp.Del
 		return first, false, nil
 	}
 	err = s.Call(ctx, func() (err error) {
-		if first, found, err = s.Channel.Get(queue, false); found {
+		if first, found, err = getAndWake(s, queue); found {
 			err = first.Nack(false, true)
 		}
 		return err
 	})
 	return first, found, err
+}
+
+// getAndWake is like basic.get, but wakes the dead-letter worker of a level that it finds empty.
+//
+// On RabbitMQ older than 4.3, basic.get can expire the last messages of a quorum queue without
+// passing them to that worker. They would wait for the level's next message, which may never come.
+// A brief subscription passes them on, and does no harm to a classic level.
+func getAndWake(s *session.Session, queue string) (raw amqp.Delivery, found bool, err error) {
+	raw, found, err = s.Channel.Get(queue, false)
+	if err != nil || found || version.AtLeast(s.Version(), 4, 3, 0) {
+		return raw, found, err
+	}
+	if err := s.Channel.Qos(1, 0, false); err != nil {
+		return raw, false, err
+	}
+	tag := "ladder-" + rand.Text()
+	deliveries, err := s.Channel.Consume(queue, tag, false, false, false, false, nil)
+	if err != nil {
+		return raw, false, err
+	}
+	if err := s.Channel.Cancel(tag, false); err != nil {
+		return raw, false, err
+	}
+	raw, found = <-deliveries // a message may have arrived in the meantime
+	return raw, found, nil
 }

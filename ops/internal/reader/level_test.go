@@ -1,0 +1,74 @@
+package reader
+
+import (
+	"context"
+	"log/slog"
+	"strconv"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
+)
+
+func TestMain(m *testing.M) { brokertest.Main(m) }
+
+func TestMessageThatExpiresDuringAReadIsDelivered(t *testing.T) {
+	t.Parallel()
+	for name, read := range map[string]func(context.Context, *session.Session, string) error{
+		"Peek": func(ctx context.Context, s *session.Session, queue string) error {
+			_, _, err := Peek(ctx, s, queue)
+			return err
+		},
+		"Read": func(ctx context.Context, s *session.Session, queue string) error {
+			level := &Level{Session: s, Queue: queue}
+			if _, err := level.Read(ctx, 1, func([]amqp.Delivery) error { return nil }); err != nil {
+				return err
+			}
+			return level.Requeue(ctx)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const ttl = 10 * time.Millisecond
+			url := brokertest.VHost(t)
+			l := fixture.MustLadder(t, ladder.Config{Levels: 1, Unit: ttl})
+			ch := fixture.Declare(t, l, url)
+			fixture.DeclareBound(t, ch, l, "orders", "order")
+			arrivals := fixture.Collect(t, ch, l, "orders")
+			route, err := l.Route(ttl, "order")
+			require.NoError(t, err)
+			s := openSession(t, url)
+
+			// The read must come between the expiry and the queue's timer, so try many moments.
+			for i := range 60 {
+				ctx := testwait.Context(t)
+				msg := amqp.Publishing{MessageId: strconv.Itoa(i)}
+				require.NoError(t, ch.PublishWithContext(ctx, route.Exchange, route.Key, false, false, msg))
+				offset := time.Duration(i%10-5) * time.Millisecond / 2
+				time.Sleep(ttl + offset)
+				require.NoError(t, read(ctx, s, l.Level(0)))
+				arrivals.WaitFor(t, i+1)
+			}
+		})
+	}
+}
+
+func openSession(t *testing.T, url string) *session.Session {
+	t.Helper()
+	s, err := session.Open(testwait.Context(t), session.Config{
+		URLs:         []string{url},
+		DialTimeout:  testwait.Limit,
+		WriteTimeout: testwait.Limit,
+		SetupTimeout: testwait.Limit,
+	}, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = s.Close(context.WithoutCancel(t.Context())) })
+	return s
+}
