@@ -182,10 +182,9 @@ func unbind(ch *amqp.Channel, b management.Binding) error {
 	return ch.QueueUnbind(b.Destination, b.Key, b.Source, amqp.Table(b.Arguments))
 }
 
-// targetExists reports whether an entry queue's target exists now. AMQP cannot check some targets,
-// for example if only a hash of the name is known. For these targets, targetExists lists all queues
-// through the management API. The list is cached for a second, because many entry queues may need
-// it.
+// targetExists reports whether an entry queue's target exists now. It asks the management API
+// whenever AMQP gives no clear answer. For example, only a hash of the name may be known, or
+// RabbitMQ 4.3 may refuse to answer a user who has no permission for the queue.
 func (c *Cleanup) targetExists(ctx context.Context, s *session.Session, names entry.Names) (bool, error) {
 	if names.Exchange() != "" { // an exchange counts only while it is bound to the ladder
 		bindings, err := c.Management.BindingsFrom(ctx, c.VHost, names.Link())
@@ -198,8 +197,19 @@ func (c *Cleanup) targetExists(ctx context.Context, s *session.Session, names en
 		_, err := broker.DepthOf(ctx, s, queue)
 		refused, _ := broker.AsRefusal(err)
 		locked := refused != nil && refused.Code == amqp.ResourceLocked
-		return err == nil || locked, nil
+		switch {
+		case err == nil || locked:
+			return true, nil
+		case broker.IsNotFound(err):
+			return false, nil
+		}
 	}
+	return c.targetIsListed(ctx, names)
+}
+
+// targetIsListed looks for a target in the management API's list of all queues. The list is cached
+// for a second, because many entry queues may need it.
+func (c *Cleanup) targetIsListed(ctx context.Context, names entry.Names) (bool, error) {
 	if time.Since(c.listedAt) > time.Second {
 		queues, err := c.Management.Names(ctx, "queues", c.VHost, regexp.MustCompile("."))
 		if err != nil {

@@ -138,6 +138,51 @@ func TestFaultCleanUndoesAllForQueuesThatComeBack(t *testing.T) {
 	assert.ElementsMatch(t, bindings, after)
 }
 
+// RabbitMQ 4.3 does not tell a user without permissions for a queue whether the queue exists.
+func TestFaultCleanNeedsNoPermissionToSeeAQueueComeBack(t *testing.T) {
+	t.Parallel()
+	s := newSmallSite(t)
+	ctx := fixture.Unhurried(t)
+	ch := fixture.ChannelOn(t, s.conn)
+	for _, queue := range []string{"gone", "returns"} {
+		objects := ops.ConsumerObjects{Queue: queue, Arguments: refusing(), Destinations: []string{"for." + queue}}
+		require.NoError(t, s.operator.Declare(ctx, objects))
+		_, err := ch.QueueDelete(queue, false, false, false)
+		require.NoError(t, err)
+	}
+	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: testwait.Limit})
+	require.NoError(t, err)
+	defer api.Close()
+	before, err := api.BindingsTo(ctx, s.vhost, s.ladder.EntryQueue("returns"))
+	require.NoError(t, err)
+
+	var looks atomic.Int64
+	address, on := doctored(t, s.broker, rewrite{"/api/queues/" + s.vhost + "/returns.failed/bindings", func(answer any) any {
+		if looks.Add(1) == 2 {
+			_, err := ch.QueueDeclare("returns", true, false, false, false, nil)
+			assert.NoError(t, err)
+		}
+		return answer
+	}})
+	on.Store(true)
+	permissions := ops.OperatorPermissions(s.ladder)
+	permissions.Configure += `|\.failed$`
+	permissions.Read += `|\.failed$`
+	url := s.user(permissions)
+	operator := s.newOperator(func(c *ops.Config) {
+		c.Connection = fixture.ConnectionTo(url)
+		c.ManagementURL = address
+	})
+
+	cleaned, err := operator.Clean(ctx)
+	require.NoError(t, err)
+	require.EqualValues(t, 2, looks.Load())
+	assert.ElementsMatch(t, []string{s.ladder.EntryQueue("gone"), "gone.failed"}, cleaned.Queues)
+	after, err := api.BindingsTo(ctx, s.vhost, s.ladder.EntryQueue("returns"))
+	require.NoError(t, err)
+	assert.ElementsMatch(t, before, after)
+}
+
 func TestCleanAndRemoveDeleteTheExchangesOfReplays(t *testing.T) {
 	t.Parallel()
 	s := newSmallSite(t)
