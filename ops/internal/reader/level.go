@@ -12,7 +12,6 @@ import (
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/session"
-	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
@@ -224,12 +223,12 @@ func Peek(ctx context.Context, s *session.Session, queue string) (first amqp.Del
 
 // getAndWake is like basic.get, but wakes the dead-letter worker of a level that it finds empty.
 //
-// On RabbitMQ older than 4.3, basic.get can expire the last messages of a quorum queue without
-// passing them to that worker. They would wait for the level's next message, which may never come.
-// A brief subscription passes them on, and does no harm to a classic level.
+// A basic.get can expire the last messages of a quorum queue without passing them to that worker.
+// They would wait for the level's next message, which may never come. A brief subscription passes
+// them on, and does no harm to a classic level.
 func getAndWake(s *session.Session, queue string) (raw amqp.Delivery, found bool, err error) {
 	raw, found, err = s.Channel.Get(queue, false)
-	if err != nil || found || version.AtLeast(s.Version(), 4, 3, 0) {
+	if err != nil || found {
 		return raw, found, err
 	}
 	if err := s.Channel.Qos(1, 0, false); err != nil {

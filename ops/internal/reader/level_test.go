@@ -19,21 +19,24 @@ import (
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
 
+// reads has the ways to read a level's first message and leave it there.
+var reads = map[string]func(context.Context, *session.Session, string) error{
+	"Peek": func(ctx context.Context, s *session.Session, queue string) error {
+		_, _, err := Peek(ctx, s, queue)
+		return err
+	},
+	"Read": func(ctx context.Context, s *session.Session, queue string) error {
+		level := &Level{Session: s, Queue: queue}
+		if _, err := level.Read(ctx, 1, func([]amqp.Delivery) error { return nil }); err != nil {
+			return err
+		}
+		return level.Requeue(ctx)
+	},
+}
+
 func TestMessageThatExpiresDuringAReadIsDelivered(t *testing.T) {
 	t.Parallel()
-	for name, read := range map[string]func(context.Context, *session.Session, string) error{
-		"Peek": func(ctx context.Context, s *session.Session, queue string) error {
-			_, _, err := Peek(ctx, s, queue)
-			return err
-		},
-		"Read": func(ctx context.Context, s *session.Session, queue string) error {
-			level := &Level{Session: s, Queue: queue}
-			if _, err := level.Read(ctx, 1, func([]amqp.Delivery) error { return nil }); err != nil {
-				return err
-			}
-			return level.Requeue(ctx)
-		},
-	} {
+	for name, read := range reads {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			const ttl = 10 * time.Millisecond
@@ -57,6 +60,43 @@ func TestMessageThatExpiresDuringAReadIsDelivered(t *testing.T) {
 				arrivals.WaitFor(t, i+1)
 			}
 		})
+	}
+}
+
+// After a stall, a queue applies the publish and the read together, and so never sets its timer.
+func TestFaultMessageReadDuringADiskStallIsDelivered(t *testing.T) {
+	t.Parallel()
+	const ttl = 10 * time.Millisecond
+	node := brokertest.Private(t)
+	url := node.VHost(t)
+	l := fixture.MustLadder(t, ladder.Config{Levels: 1, Unit: ttl})
+	ch := fixture.Declare(t, l, url)
+	fixture.DeclareBound(t, ch, l, "orders", "order")
+	arrivals := fixture.Collect(t, ch, l, "orders")
+	route, err := l.Route(ttl, "order")
+	require.NoError(t, err)
+	s := openSession(t, url)
+	ctx := fixture.Unhurried(t)
+	sent := 0
+	publish := func() {
+		sent++
+		msg := amqp.Publishing{MessageId: strconv.Itoa(sent)}
+		require.NoError(t, ch.PublishWithContext(ctx, route.Exchange, route.Key, false, false, msg))
+	}
+	publish() // a channel's first message waits for the disk before it reaches the queue
+	arrivals.WaitFor(t, sent)
+
+	for name, read := range reads {
+		t.Log(name)
+		require.NoError(t, node.Eval(ctx, "sys:suspend(ra_log_wal)."))
+		publish()
+		time.Sleep(10 * ttl)
+		done := make(chan error, 1)
+		go func() { done <- read(ctx, s, l.Level(0)) }()
+		time.Sleep(10 * ttl)
+		require.NoError(t, node.Eval(ctx, "sys:resume(ra_log_wal)."))
+		require.NoError(t, fixture.Receive(t, done))
+		arrivals.WaitFor(t, sent)
 	}
 }
 
