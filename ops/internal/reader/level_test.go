@@ -39,25 +39,15 @@ func TestMessageThatExpiresDuringAReadIsDelivered(t *testing.T) {
 	for name, read := range reads {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			const ttl = 10 * time.Millisecond
-			url := brokertest.VHost(t)
-			l := fixture.MustLadder(t, ladder.Config{Levels: 1, Unit: ttl})
-			ch := fixture.Declare(t, l, url)
-			fixture.DeclareBound(t, ch, l, "orders", "order")
-			arrivals := fixture.Collect(t, ch, l, "orders")
-			route, err := l.Route(ttl, "order")
-			require.NoError(t, err)
-			s := openSession(t, url)
+			level := declareShortLevel(t, brokertest.VHost(t))
 
 			// The read must come between the expiry and the queue's timer, so try many moments.
 			for i := range 60 {
-				ctx := testwait.Context(t)
-				msg := amqp.Publishing{MessageId: strconv.Itoa(i)}
-				require.NoError(t, ch.PublishWithContext(ctx, route.Exchange, route.Key, false, false, msg))
+				level.publish(t, i)
 				offset := time.Duration(i%10-5) * time.Millisecond / 2
-				time.Sleep(ttl + offset)
-				require.NoError(t, read(ctx, s, l.Level(0)))
-				arrivals.WaitFor(t, i+1)
+				time.Sleep(shortTTL + offset)
+				require.NoError(t, read(testwait.Context(t), level.session, level.queue))
+				level.arrivals.WaitFor(t, i+1)
 			}
 		})
 	}
@@ -65,39 +55,58 @@ func TestMessageThatExpiresDuringAReadIsDelivered(t *testing.T) {
 
 // After a stall, a queue applies the publish and the read together, and so never sets its timer.
 func TestFaultMessageReadDuringADiskStallIsDelivered(t *testing.T) {
-	t.Parallel()
-	const ttl = 10 * time.Millisecond
-	node := brokertest.Private(t)
-	url := node.VHost(t)
-	l := fixture.MustLadder(t, ladder.Config{Levels: 1, Unit: ttl})
+	node := brokertest.Private(t) // a stall affects the whole node, so the cases take turns
+	for name, read := range reads {
+		t.Run(name, func(t *testing.T) {
+			ctx := fixture.Unhurried(t)
+			level := declareShortLevel(t, node.VHost(t))
+			level.publish(t, 0) // a channel's first message waits for the disk before it is queued
+			level.arrivals.WaitFor(t, 1)
+
+			require.NoError(t, node.Eval(ctx, "sys:suspend(ra_log_wal)."))
+			level.publish(t, 1)
+			time.Sleep(10 * shortTTL)
+			done := make(chan error, 1)
+			go func() { done <- read(ctx, level.session, level.queue) }()
+			time.Sleep(10 * shortTTL)
+			require.NoError(t, node.Eval(ctx, "sys:resume(ra_log_wal)."))
+			require.NoError(t, fixture.Receive(t, done))
+			level.arrivals.WaitFor(t, 2)
+		})
+	}
+}
+
+const shortTTL = 10 * time.Millisecond
+
+// A shortLevel is the only level of a ladder. Its messages expire after shortTTL.
+type shortLevel struct {
+	queue    string
+	route    ladder.Route
+	channel  *amqp.Channel    // for publishing
+	session  *session.Session // for reading
+	arrivals *fixture.Arrivals
+}
+
+func declareShortLevel(t *testing.T, url string) shortLevel {
+	t.Helper()
+	l := fixture.MustLadder(t, ladder.Config{Levels: 1, Unit: shortTTL})
 	ch := fixture.Declare(t, l, url)
 	fixture.DeclareBound(t, ch, l, "orders", "order")
-	arrivals := fixture.Collect(t, ch, l, "orders")
-	route, err := l.Route(ttl, "order")
+	route, err := l.Route(shortTTL, "order")
 	require.NoError(t, err)
-	s := openSession(t, url)
-	ctx := fixture.Unhurried(t)
-	sent := 0
-	publish := func() {
-		sent++
-		msg := amqp.Publishing{MessageId: strconv.Itoa(sent)}
-		require.NoError(t, ch.PublishWithContext(ctx, route.Exchange, route.Key, false, false, msg))
+	return shortLevel{
+		queue:    l.Level(0),
+		route:    route,
+		channel:  ch,
+		session:  openSession(t, url),
+		arrivals: fixture.Collect(t, ch, l, "orders"),
 	}
-	publish() // a channel's first message waits for the disk before it reaches the queue
-	arrivals.WaitFor(t, sent)
+}
 
-	for name, read := range reads {
-		t.Log(name)
-		require.NoError(t, node.Eval(ctx, "sys:suspend(ra_log_wal)."))
-		publish()
-		time.Sleep(10 * ttl)
-		done := make(chan error, 1)
-		go func() { done <- read(ctx, s, l.Level(0)) }()
-		time.Sleep(10 * ttl)
-		require.NoError(t, node.Eval(ctx, "sys:resume(ra_log_wal)."))
-		require.NoError(t, fixture.Receive(t, done))
-		arrivals.WaitFor(t, sent)
-	}
+func (l shortLevel) publish(t *testing.T, id int) {
+	t.Helper()
+	msg := amqp.Publishing{MessageId: strconv.Itoa(id)}
+	require.NoError(t, l.channel.PublishWithContext(t.Context(), l.route.Exchange, l.route.Key, false, false, msg))
 }
 
 func openSession(t *testing.T, url string) *session.Session {
