@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/rabbitladder/ladder/internal/confirm"
 	"github.com/rabbitladder/ladder/internal/session"
@@ -15,22 +16,29 @@ import (
 const (
 	// maxBatchInFlight fills the windows of ten levels.
 	maxBatchInFlight = 2000
-	// maxMixedBatchInFlight applies to several destinations. It is higher, because a dead destination
-	// holds up the others once its messages have reached the limit.
+	// maxMixedBatchInFlight applies to messages that wait for different queues. It is higher, because
+	// a dead or full queue holds up the other messages once its own have reached the limit.
 	maxMixedBatchInFlight = 10_000
 )
 
 // batchLimit returns how many of the messages may be in flight at a time.
-func (p *Publisher) batchLimit(messages []Message) int {
-	if p.config.Exchange != "" {
-		return maxBatchInFlight
-	}
+func (p *Publisher) batchLimit(messages []Message, calledAt time.Time) int {
+	due := 0
 	for i := range messages {
-		if messages[i].Destination != messages[0].Destination {
+		m := &messages[i]
+		if p.config.Exchange == "" && m.Destination != messages[0].Destination {
 			return maxMixedBatchInFlight
 		}
+		if m.Delay <= 0 && !m.At.After(calledAt) {
+			due++
+		}
 	}
-	return maxBatchInFlight
+	if due == len(messages) {
+		return maxBatchInFlight
+	}
+	// Due messages wait for their destination's queue, and delayed ones only for a level. The due
+	// messages get extra room, so that a full queue leaves room for the delayed ones.
+	return min(maxBatchInFlight+due, maxMixedBatchInFlight)
 }
 
 // sendAll sends n messages in order without waiting for each confirm, and returns an error or nil

@@ -203,6 +203,55 @@ func pacedBatch(n int, destination string, confirmAfter time.Duration) []ladder.
 	return slices.Repeat([]ladder.Message{{Destination: destination, Publishing: msg}}, n)
 }
 
+// A delayed message needs only a level, even if the queue of its own destination is full.
+func TestFullQueueHoldsUpNoDelayedMessageOfABatch(t *testing.T) {
+	t.Parallel()
+	const delayed = 500
+	for name, c := range map[string]struct {
+		exchange string
+		due      int
+		byTime   bool
+	}{
+		"a delay":           {due: 2500},
+		"a time":            {due: 2500, byTime: true},
+		"an exchange":       {due: 2500, exchange: "events"},
+		"the highest limit": {due: 9500},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p, err := internals.NewPublisher(mustLadder(t, ladder.Config{}), ladder.PublisherConfig{Exchange: c.exchange}, paced{})
+			require.NoError(t, err)
+			later := ladder.Message{Destination: "full", Publishing: amqp.Publishing{MessageId: "1s"}}
+			if c.byTime {
+				later.At = time.Now().Add(time.Hour)
+			} else {
+				later.Delay = time.Hour
+			}
+			batch := slices.Concat(pacedBatch(c.due, "full", time.Hour), slices.Repeat([]ladder.Message{later}, delayed))
+			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+			defer cancel()
+			var batchError *ladder.BatchError
+			require.ErrorAs(t, p.PublishBatch(ctx, batch), &batchError)
+			assert.Equal(t, c.due, len(batchError.Failed), name) //nolint:testifylint // Len would print all errors
+		})
+	}
+}
+
+// The first message of a batch that is spread over time is often due at once.
+func TestOneDueMessageAddsLittleToABatchInFlight(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p, err := internals.NewPublisher(mustLadder(t, ladder.Config{}), ladder.PublisherConfig{}, paced{})
+		require.NoError(t, err)
+		batch := pacedBatch(6000, "work", time.Second)
+		for i := range batch {
+			batch[i].Delay = time.Duration(i) * time.Second
+		}
+		began := time.Now()
+		require.NoError(t, p.PublishBatch(t.Context(), batch))
+		assert.Equal(t, 3*time.Second, time.Since(began), "three rounds of about 2,000")
+	})
+}
+
 func TestLongBatchWaitsOnceForADeadQueue(t *testing.T) {
 	t.Parallel()
 	const stuck, timeout = 11_000, 10 * time.Second
