@@ -1,11 +1,13 @@
 package operating_test
 
 import (
+	"regexp"
 	"strings"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
@@ -57,6 +59,12 @@ func setPolicy(applyTo, pattern string, operator bool, definition map[string]any
 			Pattern: pattern, ApplyTo: applyTo, Operator: operator, Definition: definition,
 		}))
 	}
+}
+
+// liftDeliveryLimit lets a test read a quorum queue on RabbitMQ 4.0 to 4.2, where each read counts
+// towards a default limit of 20.
+func (s *site) liftDeliveryLimit(queue string) {
+	setPolicy("queues", "^"+regexp.QuoteMeta(queue)+"$", false, map[string]any{"delivery-limit": declare.NoDeliveryLimit})(s)
 }
 
 func deletePolicy(operator bool) func(*site) {
