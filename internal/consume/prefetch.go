@@ -337,7 +337,7 @@ func (c *Subscriber) putBack(s *subscription) {
 		switch {
 		case s.contexts.Channel.Err() != nil:
 			return // the channel has closed, so the broker has requeued the messages
-		case s.requeueIsFree:
+		case s.requeueIsFree(raw):
 			_ = raw.Nack(false, true)
 		case !mayCopy():
 			s.toRequeue = messages[i:]

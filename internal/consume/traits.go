@@ -4,6 +4,8 @@ import (
 	"math"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
+
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/table"
 	"github.com/rabbitladder/ladder/internal/version"
@@ -23,7 +25,8 @@ type queueTraits struct {
 	mayAutoDelete   bool          // the broker could delete the queue while it has no consumer
 	consumerTimeout time.Duration // the queue's x-consumer-timeout, or 0
 
-	requeueIsFree  bool  // a requeue does not count towards a delivery limit
+	seemsClassic   bool  // see mayCount
+	nackIsFree     bool  // on this broker, a nack never counts towards a delivery limit
 	nearLimitCount int64 // from this x-delivery-count on, a message is near the delivery limit
 	poisonCount    int64 // from this x-delivery-count on, a message is a poison candidate
 }
@@ -42,11 +45,23 @@ func newQueueTraits(info declare.QueueInfo, brokerVersion string, config *Config
 		preserveOrder:     singleActive || mayNeedOrder,
 		mayAutoDelete:     info.Temporary || assumeAutoDelete,
 		consumerTimeout:   time.Duration(timeoutMillis) * time.Millisecond,
-		requeueIsFree:     info.Classic || version.NackSkipsDeliveryLimit(brokerVersion),
+		seemsClassic:      info.Classic,
+		nackIsFree:        version.NackSkipsDeliveryLimit(brokerVersion),
 		nearLimitCount:    nearLimitCount(info, brokerVersion),
 		poisonCount:       max(deliveryLimit(info, brokerVersion)/2, 1),
 	}
 }
+
+// mayCount reports whether the queue may count a message's deliveries towards a limit. A classic
+// queue never does, but a quorum queue can pass for one (see declare.QueueInfo). Such a queue
+// reveals itself when it delivers a message again, because only a quorum queue adds a count.
+func (t queueTraits) mayCount(raw amqp.Delivery) bool {
+	counted := raw.Redelivered && deliveryCount(raw) > 0
+	return counted || !t.seemsClassic
+}
+
+// requeueIsFree reports whether a nack leaves a message's delivery count alone, as far as is known.
+func (t queueTraits) requeueIsFree(raw amqp.Delivery) bool { return t.nackIsFree || !t.mayCount(raw) }
 
 // defaultDeliveryLimit is RabbitMQ's default since 4.0.
 const defaultDeliveryLimit = 20
@@ -65,9 +80,9 @@ func deliveryLimit(info declare.QueueInfo, brokerVersion string) int64 {
 
 func nearLimitCount(info declare.QueueInfo, brokerVersion string) int64 {
 	switch {
-	case info.Classic || !version.NackSkipsDeliveryLimit(brokerVersion):
-		// No message needs special care: a classic queue has no delivery limit, and before RabbitMQ
-		// 4.3 a nack counts towards the limit just as a channel close does.
+	case !version.NackSkipsDeliveryLimit(brokerVersion):
+		// No message needs special care, because before RabbitMQ 4.3 a nack counts towards the limit
+		// just as a channel close does.
 		return math.MaxInt64
 	case info.Arguments == nil:
 		return 1 // the delivery limit is unknown

@@ -38,7 +38,29 @@ func TestDeliveryLimitOfAQueue(t *testing.T) {
 		s := newSubscription(newQueueTraits(c.info, c.version, new(Config)), prefetchPlan{})
 		assert.Equal(t, c.poison, s.poisonCandidates.minDeliveryCount, name)
 		assert.Equal(t, c.nearLimit, s.nearLimitCount, name)
-		assert.Equal(t, c.requeueIsFree, s.requeueIsFree, name)
+		assert.Equal(t, c.requeueIsFree, s.requeueIsFree(amqp.Delivery{}), name)
+	}
+}
+
+func TestDeliveryCountRevealsAQuorumQueueThatSeemsClassic(t *testing.T) {
+	t.Parallel()
+	info := declare.QueueInfo{Classic: true, Arguments: amqp.Table{declare.SingleActive: true}}
+	on := func(version string) *subscription {
+		return newSubscription(newQueueTraits(info, version, new(Config)), prefetchPlan{})
+	}
+	counted := amqp.Table{"x-delivery-count": int64(9)}
+	for name, c := range map[string]struct {
+		raw    amqp.Delivery
+		quorum bool
+	}{
+		"a first delivery":               {amqp.Delivery{}, false},
+		"a classic queue's redelivery":   {amqp.Delivery{Redelivered: true}, false},
+		"a count that a publisher wrote": {amqp.Delivery{Headers: counted}, false},
+		"a quorum queue's redelivery":    {amqp.Delivery{Redelivered: true, Headers: counted}, true},
+	} {
+		assert.Equal(t, !c.quorum, on("4.0.5").requeueIsFree(c.raw), name)
+		assert.True(t, on("4.3.6").requeueIsFree(c.raw), name)
+		assert.Equal(t, c.quorum, on("4.3.6").isNearLimit(c.raw), name)
 	}
 }
 

@@ -22,7 +22,9 @@ type QueueInfo struct {
 	Temporary bool
 	// Ephemeral is true if the queue is known to be auto-delete or non-durable.
 	Ephemeral bool
-	// Classic is true if the queue is known to be a classic one.
+	// Classic is true if the broker treats the queue as a classic one. That is no proof: with
+	// relaxed_checks_on_redeclaration, a quorum queue accepts the declaration of a classic queue.
+	// Arguments then lacks x-delivery-limit and x-overflow, which the broker does not compare.
 	Classic bool
 }
 

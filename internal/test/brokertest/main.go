@@ -17,6 +17,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/rabbitladder/ladder/internal/test/testserver"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
+	"github.com/rabbitladder/ladder/internal/version"
 )
 
 // LostOrEarly begins the failure text of tests when a message is lost or early. CI fails if it
@@ -172,6 +174,21 @@ func sharedFor(tb testing.TB) *Broker {
 func Private(tb testing.TB) *Broker {
 	tb.Helper()
 	return Cluster(tb, 1)[0]
+}
+
+// WithRelaxedChecks is like [Private], for a broker with relaxed_checks_on_redeclaration, as on
+// Amazon MQ. Its quorum queues accept the declaration of a classic queue. WithRelaxedChecks skips
+// the test if the broker's version lacks that setting.
+func WithRelaxedChecks(tb testing.TB) *Broker {
+	tb.Helper()
+	if version.Before(For(tb).Broker.Version(), 3, 11, 16) {
+		tb.Skip("before RabbitMQ 3.11.16, there is no relaxed_checks_on_redeclaration")
+	}
+	broker := Private(tb)
+	if err := broker.Eval(testwait.Context(tb), "application:set_env(rabbit, quorum_relaxed_checks_on_redeclaration, true)."); err != nil {
+		tb.Fatal(err)
+	}
+	return broker
 }
 
 // Controlled returns a broker for tests that need [Broker.Ctl]. All tests of the package share it,

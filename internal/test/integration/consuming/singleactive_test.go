@@ -174,6 +174,21 @@ func untilStopping(c *ladder.Consumer, interrupted bool) func() error {
 	}
 }
 
+// interruptRepeatedly sends a message in each round, and stops a new replica while its handler runs.
+func (s *service) interruptRepeatedly(rounds int, config ladder.ConsumerConfig) {
+	s.t.Helper()
+	for round := range rounds {
+		running := make(chan *ladder.Consumer, 1)
+		s.answers(func() error { return untilStopping(<-running, true)() })
+		c, stop := s.start("stopped", config)
+		running <- c
+		s.send(1)
+		s.awaitCalls(round + 1)
+		require.NoError(s.t, stop())
+	}
+	s.answers(nil)
+}
+
 // Keeping the order counts a delivery. A consumer gives the order up before that loses a message.
 func TestStopsOfASingleActiveConsumerStayWithinTheDeliveryLimit(t *testing.T) {
 	t.Parallel()
@@ -182,16 +197,7 @@ func TestStopsOfASingleActiveConsumerStayWithinTheDeliveryLimit(t *testing.T) {
 	}
 	for passive, limit := range map[bool]int64{false: 4, true: 1} {
 		s := newService(t, brokertest.VHost(t), amqp.Table{"x-queue-type": "quorum", singleActive: true, "x-delivery-limit": limit})
-		for round := range 6 {
-			running := make(chan *ladder.Consumer, 1)
-			s.answers(func() error { return untilStopping(<-running, true)() })
-			c, stop := s.start("stopped", ladder.ConsumerConfig{Concurrency: 1, Passive: passive})
-			running <- c
-			s.send(1)
-			s.awaitCalls(round + 1)
-			require.NoError(t, stop())
-		}
-		s.answers(nil)
+		s.interruptRepeatedly(6, ladder.ConsumerConfig{Concurrency: 1, Passive: passive})
 		s.start("last", ladder.ConsumerConfig{})
 		s.awaitAll()
 	}
