@@ -3,6 +3,7 @@ package consuming_test
 import (
 	"context"
 	"log/slog"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
+	"github.com/rabbitladder/ladder/internal/version"
 )
 
 // existing are typical queues that a team already has.
@@ -167,16 +169,20 @@ func TestBindingsComeBack(t *testing.T) {
 
 // TestLadderRemovedWhileHandlersWork has messages fail after the ladder was removed. The first
 // retry declares it again, and the bindings for retries must exist before any message comes back.
+//
+// The consumer renews these bindings at the same time. From 3.12, a broker with Mnesia can confirm
+// the second of two equal bindings before the first one routes, so a few retries may be parked.
 func TestLadderRemovedWhileHandlersWork(t *testing.T) {
 	t.Parallel()
 	const messages = 60
 	l, url := fixture.Small(t), brokertest.VHost(t)
-	begun, retried, release := make(chan struct{}, messages), make(chan struct{}, messages), make(chan struct{})
+	begun, release := make(chan struct{}, messages), make(chan struct{})
+	retried := make(chan string, messages)
 	fixture.Start(t, l, ladder.ConsumerConfig{
 		Connection: fixture.ConnectionTo(url), Queue: "work", Concurrency: messages, Retry: ladder.FixedSteps{10 * time.Millisecond},
 	}, func(_ context.Context, d *ladder.Delivery) error {
 		if d.Attempt > 1 {
-			retried <- struct{}{}
+			retried <- d.MessageId
 			return nil
 		}
 		begun <- struct{}{}
@@ -184,16 +190,31 @@ func TestLadderRemovedWhileHandlersWork(t *testing.T) {
 		return fixture.ErrTest
 	})
 	ch := fixture.OpenChannel(t, url)
-	for range messages {
-		require.NoError(t, ch.Publish("", "work", true, false, amqp.Publishing{}))
+	for i := range messages {
+		require.NoError(t, ch.Publish("", "work", true, false, amqp.Publishing{MessageId: strconv.Itoa(i)}))
 	}
 	for range messages {
 		fixture.Receive(t, begun)
 	}
 	require.NoError(t, l.Remove(testwait.Context(t), ch, ladder.Force()))
 	close(release)
-	for range messages {
-		fixture.Receive(t, retried)
+
+	back := map[string]bool{fixture.Receive(t, retried): true} // from now on, the parking queue exists
+	parked, err := ch.Consume(l.ParkingQueue(), "", true, false, false, false, nil)
+	require.NoError(t, err)
+	v := brokertest.For(t).Broker.Version()
+	mayPark := version.AtLeast(v, 3, 12, 0) && version.Before(v, 4, 2, 0)
+	for timeout := time.After(testwait.Limit); len(back) < messages; {
+		select {
+		case id := <-retried:
+			back[id] = true
+		case d, open := <-parked:
+			require.True(t, open)
+			require.True(t, mayPark, "retry %s was parked", d.MessageId)
+			back[d.MessageId] = true
+		case <-timeout:
+			require.Fail(t, brokertest.LostOrEarly, "%d of %d retries were handled or parked", len(back), messages)
+		}
 	}
 }
 
