@@ -72,3 +72,19 @@ func RecordGroups(ctx context.Context, t *Timers, pool *pgxpool.Pool, config Rel
 	}
 	d.recordOutcomes(ctx, []outcome{all})
 }
+
+// RenewLeases renews the leases of outbox rows with the destination "mail", as a relay does.
+func RenewLeases(ctx context.Context, t *Timers, pool *pgxpool.Pool, rows []Scheduled) {
+	relay := &Relay{
+		timers: t,
+		pool:   &relayPool{pool, pool},
+		logger: slog.Default(),
+	}
+	d := &dispatcher{Relay: relay}
+	var keys rowKeys
+	for _, row := range rows {
+		keys.add("mail", row.Key, row.MessageID)
+	}
+	d.keepLeased(&keys)
+	d.renewLeases(ctx)
+}

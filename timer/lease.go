@@ -2,6 +2,7 @@ package timer
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -42,13 +43,18 @@ func (d *dispatcher) renewLeases(ctx context.Context) {
 	}
 }
 
-// changeLeased runs a statement whose arguments are the arrays of rows, and then the further columns.
+// changeLeased locks the rows, and runs a statement whose arguments are the arrays of rows, and
+// then the further columns. No statement checks which relay has the lease.
 func (r *Relay) changeLeased(ctx context.Context, statement string, rows rowKeys, columns ...any) error {
 	if len(rows.ids) == 0 {
 		return nil
 	}
-	args := append([]any{rows.destinations, rows.keys, rows.ids}, columns...)
+	keys := []any{rows.destinations, rows.keys, rows.ids}
+	args := slices.Concat(keys, columns)
 	return r.withRetry(ctx, func(ctx context.Context) error {
-		return r.pool.withIndexScans(ctx, func(b *pgx.Batch) { b.Queue(r.timers.inSchema(statement), args...) })
+		return r.pool.withIndexScans(ctx, func(b *pgx.Batch) {
+			b.Queue(r.timers.inSchema(lockRowsSQL), keys...)
+			b.Queue(r.timers.inSchema(statement), args...)
+		})
 	})
 }

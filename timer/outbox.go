@@ -44,14 +44,29 @@ package timer
 type rowKeys struct{ destinations, keys, ids []string }
 
 const (
-	// joinRowKeysSQL joins the outbox table with the arrays of rowKeys.
-	joinRowKeysSQL = `unnest($1::text[], $2::text[], $3::text[]) AS given (d, k, id) WHERE ` + hasRowKeySQL
+	// givenRowKeysSQL is a table of the arrays of rowKeys.
+	givenRowKeysSQL = `unnest($1::text[], $2::text[], $3::text[]) AS given (d, k, id)`
+	// findRowSQL looks up the outbox row with the primary key (d, k, id). It needs
+	// forceIndexScanSQL.
+	findRowSQL = `SELECT ctid FROM ladder.outbox WHERE destination = d AND key = k AND message_id = id::uuid`
 
-	// hasRowKeySQL is true for the outbox row with the primary key (d, k, id). It needs
-	// forceIndexScanSQL. With a plain join, PostgreSQL could still read a whole index, including
-	// the dead rows. A ctid misses a row that is updated meanwhile, so use it only for leased rows.
-	// No statement checks which relay has the lease.
-	hasRowKeySQL = `ctid = (SELECT ctid FROM ladder.outbox WHERE destination = d AND key = k AND message_id = id::uuid)`
+	// lockRowsSQL locks the rows of rowKeys. If another transaction is updating a row, the
+	// statement waits, and then locks the row's new version.
+	lockRowsSQL = `SELECT count(*) FROM ` + givenRowKeysSQL + `, LATERAL (` + findRowSQL + ` FOR UPDATE) AS locked`
+
+	// joinRowKeysSQL joins the outbox table with the arrays of rowKeys.
+	joinRowKeysSQL = givenRowKeysSQL + ` WHERE ` + hasRowKeySQL
+
+	// hasRowKeySQL is true for the outbox row with the primary key (d, k, id). It fetches the row
+	// by ctid, because with a plain join, PostgreSQL could read a whole index, including the dead
+	// rows.
+	//
+	// Each partition of a table has the same ctids, so the condition also compares the message's
+	// id. That comparison avoids "=", which would allow the plain join again.
+	//
+	// An update gives a row a new ctid. So an earlier statement of the transaction must have
+	// inserted the row, or locked it with lockRowsSQL.
+	hasRowKeySQL = `ctid = (` + findRowSQL + `) AND message_id IS NOT DISTINCT FROM id::uuid`
 )
 
 func (r *rowKeys) add(destination, key, id string) {

@@ -192,7 +192,7 @@ func TestFaultRelayFindsItsRowsByTheirKeys(t *testing.T) {
 			s.run(`UPDATE ladder.recurring SET next = now()`)
 			explained := s.explained()
 			explained.relay(pacedPublisher(t, url, ".slow", 6*time.Second), timer.RelayConfig{Logger: slog.New(slog.DiscardHandler)})
-			for _, statement := range []string{"DELETE FROM", "SET error", "SET retry_at", "SELECT destination, key, message_id"} {
+			for _, statement := range []string{"FOR UPDATE", "DELETE FROM", "SET error", "SET retry_at", "SELECT destination, key, message_id"} {
 				explained.assertCheap(statement, "unnest($1")
 			}
 		})

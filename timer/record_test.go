@@ -13,6 +13,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/inside"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -130,4 +131,85 @@ func TestRecordingLogsTheFirstFailureAndEachFailedStatement(t *testing.T) {
 	require.Contains(t, lines[0], `publishing failed, retrying" destination=mail key=2`)
 	require.Contains(t, lines[1], `could not delete sent messages, so they may be sent again" messages=1`)
 	require.Contains(t, lines[2], `could not record unsent messages, so they wait for up to 30 s" messages=4`)
+}
+
+// partition replaces an empty table with one that has two partitions. The first has the rows in
+// which the column has the given value.
+func (s *site) partition(table, column, value string) {
+	s.Helper()
+	s.run(fmt.Sprintf(`ALTER TABLE ladder.%[1]s RENAME TO plain;
+		CREATE TABLE ladder.%[1]s (LIKE ladder.plain INCLUDING ALL) PARTITION BY LIST (%[2]s);
+		CREATE TABLE ladder.first PARTITION OF ladder.%[1]s FOR VALUES IN ('%[3]s');
+		CREATE TABLE ladder.second PARTITION OF ladder.%[1]s DEFAULT;
+		DROP TABLE ladder.plain`, table, column, value))
+}
+
+// leaseChanges are the ways in which a relay changes a leased row. Each result counts the rows that
+// show the change.
+var leaseChanges = map[string]struct {
+	do     func(*site, []timer.Scheduled)
+	result string
+}{
+	"sent": {
+		do:     recordAs(nil),
+		result: `SELECT 1 - count(*) FROM ladder.outbox WHERE destination = 'mail'`,
+	},
+	"failed": {
+		do:     recordAs(written(ladder.ErrNacked)),
+		result: `SELECT count(*) FROM ladder.outbox WHERE error IS NOT NULL`,
+	},
+	"renewed": {
+		do:     func(s *site, rows []timer.Scheduled) { timer.RenewLeases(s.Context(), s.timers, s.pool, rows) },
+		result: `SELECT count(*) FROM ladder.outbox WHERE retry_at > now() + interval '28 s'`,
+	},
+}
+
+func recordAs(err error) func(*site, []timer.Scheduled) {
+	return func(s *site, rows []timer.Scheduled) {
+		timer.RecordGroups(s.Context(), s.timers, s.pool, timer.RelayConfig{}, rows, []error{err})
+	}
+}
+
+// leaseOneRow stores a row whose lease is about to end.
+func (s clockSite) leaseOneRow() []timer.Scheduled {
+	s.Helper()
+	rows := s.scheduleMany(keyed(0, "a"))
+	s.run(`WITH gone AS (DELETE FROM ladder.timers RETURNING *)
+		INSERT INTO ladder.outbox SELECT gone.*, now() + interval '1 s' FROM gone`)
+	return rows
+}
+
+// Both rows are the first of their partitions, so they have the same ctid.
+func TestARelayChangesNoRowOfAnotherPartition(t *testing.T) {
+	t.Parallel()
+	for name, change := range leaseChanges {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newClockSite(t, "2021-06-01T07:00Z")
+			s.partition("outbox", "destination", "mail")
+			rows := s.leaseOneRow()
+			s.run(`INSERT INTO ladder.outbox VALUES ('invoice', 'a', now(), gen_random_uuid(), '', '{}', '', now())`)
+			change.do(s.site, rows)
+			require.Equal(t, 1, s.count(`outbox WHERE destination = 'invoice'`), brokertest.LostOrEarly+"the unsent row is gone")
+			require.Equal(t, "1", s.ask(s.pool, change.result))
+		})
+	}
+}
+
+func TestARelayChangesARowThatIsUpdatedMeanwhile(t *testing.T) {
+	t.Parallel()
+	for name, change := range leaseChanges {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newClockSite(t, "2021-06-01T07:00Z")
+			rows := s.leaseOneRow()
+			update := s.open(`UPDATE ladder.outbox SET content_type = content_type`)
+			finish := s.blockedBy(update, func() error {
+				change.do(s.site, rows)
+				return nil
+			})
+			finish()
+			require.Equal(t, "1", s.ask(s.pool, change.result))
+		})
+	}
 }
