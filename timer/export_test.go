@@ -88,3 +88,13 @@ func RenewLeases(ctx context.Context, t *Timers, pool *pgxpool.Pool, rows []Sche
 	d.keepLeased(&keys)
 	d.renewLeases(ctx)
 }
+
+// ResendAll resends the unsendable timers, as a relay does when it starts.
+func ResendAll(ctx context.Context, t *Timers, pool *pgxpool.Pool) {
+	relay := &Relay{
+		timers: t,
+		pool:   &relayPool{pool, pool},
+		logger: slog.Default(),
+	}
+	relay.resendAll(ctx)
+}

@@ -38,6 +38,10 @@ type execution struct {
 	Plan struct {
 		Hit  int `json:"Shared Hit Blocks"`
 		Read int `json:"Shared Read Blocks"`
+
+		Steps []struct {
+			SkippedRows int `json:"Rows Removed by Filter"`
+		} `json:"Plans"`
 	} `json:"Plan"`
 }
 
@@ -214,4 +218,22 @@ func TestFaultRelayLogsThatItCannotRecordAConfirm(t *testing.T) {
 	require.Contains(t, line, "level=WARN")
 	require.Contains(t, line, "messages=1")
 	require.Contains(t, line, "10s")
+}
+
+// The statistics know of no old record, so the index on "seen" looks cheaper than the ctids.
+func TestPruningReadsOnlyItsBatch(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.run(`ALTER TABLE ladder.handled SET (autovacuum_enabled = off);
+		INSERT INTO ladder.handled SELECT 'recent', i, now() FROM generate_series(1, 20000) AS i;
+		ANALYZE ladder.handled;
+		INSERT INTO ladder.handled SELECT 'old', i, now() - interval '31 days' FROM generate_series(1, 11000) AS i`)
+	explained := s.explained()
+	_, err := timer.PruneHandled(t.Context(), s.timers, explained.pool)
+	require.NoError(t, err)
+	pruned := explained.matching("DELETE FROM", ".handled")
+	require.Len(t, pruned, 1)
+	for _, step := range pruned[0].Plan.Steps {
+		require.Zero(t, step.SkippedRows)
+	}
 }

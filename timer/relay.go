@@ -99,17 +99,24 @@ UPDATE ladder.outbox SET retry_at = now() WHERE retry_at > now() + interval '30 
 AND retry_at > clock_timestamp() + greatest(interval '30 s', power(2, least(attempts - 1, 12)) * interval '1 s')`
 
 // resendAllSQL gives all unsendable timers another attempt. Each relay executes it at startup,
-// because the new relay may allow larger messages than the relay that gave up.
+// because the new relay may allow larger messages than the relay that gave up. The statement
+// repeats its condition, because each partition of a table has the same ctids.
 const resendAllSQL = `
 UPDATE ladder.outbox SET retry_at = now(), ` + resetAttemptsSQL + `
-WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.outbox WHERE retry_at = '-infinity' FOR UPDATE SKIP LOCKED))`
+WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.outbox WHERE retry_at = '-infinity' FOR UPDATE SKIP LOCKED))
+AND ` + isUnsendableSQL
 
 const pruneBatchSize = 10_000
 
-// pruneHandledSQL has its limit in the text, so that even a generic plan takes it into account.
+const isOldRecordSQL = `seen < now() - interval '30 days'`
+
+// pruneHandledSQL has its limit in the text, so that even a generic plan takes it into account. The
+// statement repeats its condition, because each partition of a table has the same ctids. Without
+// IS TRUE, PostgreSQL could then read all old records through their index.
 var pruneHandledSQL = `
-DELETE FROM ladder.handled WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.handled WHERE seen < now() - interval '30 days'
-    ORDER BY seen LIMIT ` + strconv.Itoa(pruneBatchSize) + `))`
+DELETE FROM ladder.handled WHERE ctid = ANY (ARRAY (SELECT ctid FROM ladder.handled WHERE ` + isOldRecordSQL + `
+    ORDER BY seen LIMIT ` + strconv.Itoa(pruneBatchSize) + `))
+AND (` + isOldRecordSQL + `) IS TRUE`
 
 // Run publishes the messages of timers and recurring schedules until ctx ends. Run then finishes
 // sending the messages in progress, or leaves them to other relays, and returns nil. Finishing takes

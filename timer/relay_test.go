@@ -403,6 +403,17 @@ func TestPruningContinuesOnlyAfterAFullBatch(t *testing.T) {
 	}
 }
 
+func TestPruningKeepsRecentRecordsInAnotherPartition(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.partition("handled", "queue", "old")
+	s.run(`INSERT INTO ladder.handled VALUES ('old', 'a', now() - interval '31 days'), ('recent', 'a', now())`)
+	_, err := timer.PruneHandled(t.Context(), s.timers, s.pool)
+	require.NoError(t, err)
+	require.Equal(t, 1, s.count("handled"))
+	require.Equal(t, 1, s.count("handled WHERE queue = 'recent'"))
+}
+
 // The commit fails after the relay has read the row, so the timer can still be cancelled.
 func TestAClaimThatFailsToCommitSendsNothing(t *testing.T) {
 	t.Parallel()

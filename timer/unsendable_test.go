@@ -337,3 +337,14 @@ func TestAFullQueueHoldsUpNoOtherSchedule(t *testing.T) {
 	_, err := ch.QueueDelete("full", false, false, false) // so that the relay ends soon
 	require.NoError(t, err)
 }
+
+func TestAStartingRelayEndsNoLeaseInAnotherPartition(t *testing.T) {
+	t.Parallel()
+	s := newClockSite(t, "2021-06-01T07:00Z")
+	s.partition("outbox", "destination", "mail")
+	s.run(`INSERT INTO ladder.outbox VALUES
+		('mail', 'unsendable', now(), gen_random_uuid(), '', '{}', '', '-infinity'),
+		('invoice', 'leased', now(), gen_random_uuid(), '', '{}', '', now() + interval '30 s')`)
+	timer.ResendAll(t.Context(), s.timers, s.pool)
+	require.Equal(t, "{unsendable}", s.ask(s.pool, `SELECT array_agg(key) FROM ladder.outbox WHERE retry_at = now()`))
+}
