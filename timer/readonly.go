@@ -38,15 +38,27 @@ func (t *Timers) resetPoolIfReadOnly(ctx context.Context, db DB, err error) {
 	if !isReadOnly(err) {
 		return
 	}
-	switch pool := db.(type) {
-	case checkablePool:
+	if pool, ok := db.(checkablePool); ok && hasRealConfig(ctx, pool) {
 		select {
 		case <-t.writeChecks.start(context.WithoutCancel(ctx), pool):
 		case <-ctx.Done():
 		}
-	case interface{ Reset() }:
+		return
+	}
+	if pool, ok := db.(interface{ Reset() }); ok {
 		pool.Reset()
 	}
+}
+
+// hasRealConfig reports whether pgx accepts the pool's configuration, which a mock may have made
+// up. pgx has no way to ask that: it panics unless it has created the configuration itself.
+func hasRealConfig(ctx context.Context, pool checkablePool) bool {
+	defer func() { _ = recover() }()
+	extra, err := newExtraPool(ctx, pool.Config())
+	if err == nil {
+		extra.Close()
+	}
+	return true
 }
 
 // writeChecks lets all callers of a pool share one check.

@@ -193,3 +193,33 @@ func TestAHandleWithoutConfigIsResetAtOnce(t *testing.T) {
 	require.Equal(t, 1, handle.resets)
 	require.Zero(t, s.dials.Load())
 }
+
+// A mockPool answers each statement as a read-only database does.
+type mockPool struct {
+	config func() *pgxpool.Config // also makes the type uncomparable
+	resets *int
+}
+
+func (m mockPool) QueryRow(context.Context, string, ...any) pgx.Row { return m }
+func (m mockPool) Scan(...any) error                                { return &pgconn.PgError{Code: "25006"} }
+func (m mockPool) Reset()                                           { *m.resets++ }
+func (m mockPool) Config() *pgxpool.Config                          { return m.config() }
+
+func TestAMockOfAPoolIsResetAtOnce(t *testing.T) {
+	t.Parallel()
+	timers, err := timer.New(timer.Config{})
+	require.NoError(t, err)
+	for name, config := range map[string]func() *pgxpool.Config{
+		"nil":        func() *pgxpool.Config { return nil },
+		"zero":       func() *pgxpool.Config { return &pgxpool.Config{} },
+		"handmade":   func() *pgxpool.Config { return &pgxpool.Config{ConnConfig: &pgx.ConnConfig{}, MaxConns: 4} },
+		"unexpected": func() *pgxpool.Config { panic("unexpected call") },
+	} {
+		mock := mockPool{config: config, resets: new(int)}
+		for _, db := range []timer.DB{&mock, mock} {
+			_, err := timers.Schedule(t.Context(), db, timer.Timer{Destination: "mail"})
+			require.ErrorContains(t, err, "25006", name)
+		}
+		require.Equal(t, 2, *mock.resets, name)
+	}
+}
