@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strconv"
 	"time"
 
 	"github.com/rabbitladder/ladder"
@@ -140,28 +141,33 @@ type Changes struct {
 	TooLate int `json:"too_late"`
 }
 
-// hasPrefixSQL returns the condition that a row has the destination $1 and a key with the prefix
-// $2. To limit the index scan, the condition looks up an upper bound: the first key beyond the
-// prefix, or the destination's last key if there is none beyond. A constant bound would need the
-// highest character, which depends on the database's encoding.
-func hasPrefixSQL(table string) string { return hasPrefixInSQL(table, "$1::text") }
+// highestCharacterSQL is the character that sorts last in the "C" collation of keys. Its bytes
+// depend on the database's encoding, which is UTF-8, one of the EUC family, or has single bytes.
+const highestCharacterSQL = `convert_from(decode(CASE
+    WHEN getdatabaseencoding() = 'UTF8' THEN 'f48fbfbf'
+    WHEN starts_with(getdatabaseencoding(), 'EUC') THEN 'fefe'
+    ELSE 'ff' END, 'hex'), getdatabaseencoding())`
 
-// hasPrefixInSQL is hasPrefixSQL with another expression for the destination.
-func hasPrefixInSQL(table, destination string) string {
-	return fmt.Sprintf(`destination = %[2]s AND key >= $2::text AND starts_with(key, $2::text) AND key <= coalesce(
-    (SELECT key FROM ladder.%[1]s WHERE destination = %[2]s AND key >= $2::text AND NOT starts_with(key, $2::text) ORDER BY key LIMIT 1),
-    (SELECT key FROM ladder.%[1]s WHERE destination = %[2]s ORDER BY key DESC LIMIT 1))`, table, destination)
-}
+var (
+	// keyHasPrefixSQL is true if a row's key has the prefix $2. The index scan ends at the last key
+	// that could have this prefix. Looking up an existing key as the bound is no alternative,
+	// because that lookup would read all the dead rows that a long transaction keeps.
+	keyHasPrefixSQL = `starts_with(key, $2::text) AND key BETWEEN $2::text
+    AND (SELECT $2::text || repeat(` + highestCharacterSQL + `, ` + strconv.Itoa(maxKeyBytes) + `))`
+
+	// hasPrefixSQL is true if a row has the destination $1 and a key with the prefix $2.
+	hasPrefixSQL = `destination = $1::text AND ` + keyHasPrefixSQL
+)
 
 // DELETE and UPDATE lock rows in any order, which can deadlock. So lockPrefixSQL first locks the
 // rows in key order, and the DELETE or UPDATE then selects them by prefix again. Passing on a list
 // of the locked rows is no alternative: a list of ctids would miss rows that were updated
 // concurrently, and an array of keys would be searched once for each such row.
 var (
-	lockPrefixSQL = `(SELECT due FROM ladder.timers WHERE ` + hasPrefixSQL("timers") + ` ORDER BY key FOR UPDATE) AS locked`
+	lockPrefixSQL = `(SELECT due FROM ladder.timers WHERE ` + hasPrefixSQL + ` ORDER BY key FOR UPDATE) AS locked`
 
 	cancelAllSQL = `
-WITH gone AS (DELETE FROM ladder.timers WHERE (SELECT count(*) FROM ` + lockPrefixSQL + `) > 0 AND ` + hasPrefixSQL("timers") + ` RETURNING true),
+WITH gone AS (DELETE FROM ladder.timers WHERE (SELECT count(*) FROM ` + lockPrefixSQL + `) > 0 AND ` + hasPrefixSQL + ` RETURNING true),
 dropped AS (DELETE FROM ladder.outbox WHERE ` + lockOutboxPrefixSQL(isDeletableSQL) + ` RETURNING attempts)` + countCancelledSQL
 
 	// moveAllSQL adds $3 to the due times, unless the longest resulting delay would exceed $4. The
@@ -172,12 +178,12 @@ WITH longest AS (
     SELECT (extract(epoch FROM max(due) - clock_timestamp()) * 1e6)::bigint + $3::bigint AS delay FROM ` + lockPrefixSQL + `
 ), moved AS (
     UPDATE ladder.timers SET due = greatest(due + $3::bigint * interval '1 microsecond', '2000-01-01Z')
-    WHERE (SELECT delay FROM longest) <= $4::bigint AND ` + hasPrefixSQL("timers") + ` RETURNING true
+    WHERE (SELECT delay FROM longest) <= $4::bigint AND ` + hasPrefixSQL + ` RETURNING true
 )
 SELECT (SELECT count(*) FROM moved), coalesce(delay, 0) FROM longest`
 
-	countOutboxPrefixSQL = `SELECT count(*) FROM ladder.outbox WHERE ` + hasPrefixSQL("outbox")
-	countSQL             = `SELECT (SELECT count(*) FROM ladder.timers WHERE ` + hasPrefixSQL("timers") + `) + (` + countOutboxPrefixSQL + `)`
+	countOutboxPrefixSQL = `SELECT count(*) FROM ladder.outbox WHERE ` + hasPrefixSQL
+	countSQL             = `SELECT (SELECT count(*) FROM ladder.timers WHERE ` + hasPrefixSQL + `) + (` + countOutboxPrefixSQL + `)`
 )
 
 // CancelAll is [Timers.Cancel] for all timers whose keys begin with prefix. It deletes all of them

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -48,6 +49,41 @@ func TestEncodings(t *testing.T) {
 		s.relay(publisher, timer.RelayConfig{})
 		s.schedule(timer.Timer{Destination: "mail", Headers: map[string]string{"highest": highest}})
 		require.Equal(t, highest, inbox.wait(t, i+1)[i].Headers["highest"], encoding)
+	}
+}
+
+// Each character ends a prefix, and follows one as often as a key has room for it.
+func TestAPrefixSelectsExactlyItsKeysInEachEncoding(t *testing.T) {
+	t.Parallel()
+	const maxKeyBytes = 255
+	for encoding, beyondASCII := range map[string]string{
+		"UTF8":         "é\ud7ff\uffff\U0010FFFF",
+		"SQL_ASCII":    "é\U0010FFFF",
+		"LATIN1":       "éÿ",
+		"WIN1251":      "Ая",
+		"EUC_JP":       "éｱ熙",
+		"EUC_JIS_2004": "ｱ\u9f69\U0002A6B2",
+		"EUC_KR":       "가詰",
+	} {
+		t.Run(encoding, func(t *testing.T) {
+			t.Parallel()
+			s := newSiteAt(t, newDatabase(t, encoding))
+			prefixes := []string{"", "b"}
+			keys := []string{"a", "b", "c"}
+			for _, r := range "\x01 %\\~\x7f" + beyondASCII {
+				character := string(r)
+				room := (maxKeyBytes - len("b")) / len(character)
+				prefixes = append(prefixes, character, "b"+character)
+				keys = append(keys, character, "b"+character, "b"+character+"a", "b"+strings.Repeat(character, room))
+			}
+			s.scheduleMany(keyed(time.Hour, keys...))
+			for _, prefix := range prefixes {
+				want := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !strings.HasPrefix(key, prefix) })
+				n, err := s.timers.Count(t.Context(), s.pool, "mail", prefix)
+				require.NoError(t, err, "%q", prefix)
+				require.Equal(t, len(want), n, "%q", prefix)
+			}
+		})
 	}
 }
 

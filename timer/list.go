@@ -57,8 +57,7 @@ type Entry struct {
 // listFormat selects a page of List. %[1]s and %[2]s are extra conditions for the two tables.
 //
 // The scan starts at the prefix. Keys are in byte order, so the matching keys come first, and the
-// outer WHERE drops the others. An upper bound for the scan would need the highest character, which
-// depends on the database's encoding.
+// outer WHERE drops the others. The limit ends the scan.
 //
 // WITH TIES keeps rows with the same key on one page, such as a waiting timer and an older timer
 // that is being sent. Each table has its own limit, because PostgreSQL would otherwise read all

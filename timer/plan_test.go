@@ -182,6 +182,36 @@ func TestScheduleManyFindsAnUnsendableTimerByItsKey(t *testing.T) {
 	explained.assertCheap("json_to_recordset")
 }
 
+// usePrefix makes each call with a prefix so often that PostgreSQL can cache its plan.
+func (s *site) usePrefix(prefix string) {
+	s.Helper()
+	for range 7 {
+		s.scheduleMany(keyed(time.Hour, prefix, prefix+"a"))
+		n, err := s.timers.Count(s.Context(), s.pool, "mail", prefix)
+		require.NoError(s, err)
+		require.Equal(s, 2, n)
+		_, err = s.timers.Resend(s.Context(), s.pool, "mail", prefix)
+		require.NoError(s, err)
+		require.Equal(s, timer.Changes{Changed: 2}, s.moveAll(prefix, time.Minute))
+		require.Equal(s, timer.Changes{Changed: 2}, s.cancelAll(prefix))
+	}
+}
+
+// The dead keys are UUIDs, so these prefixes select none of them, and stand before most of them.
+func TestCallsWithAPrefixReadNoOtherDeadKeys(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.addDeadRows(200)
+	explained := s.explained()
+	for _, inFlight := range []int{0, 10} {
+		s.analyzeOutbox(inFlight)
+		for _, prefix := range []string{"0:", "0\x7f", "0é"} {
+			explained.usePrefix(prefix)
+		}
+	}
+	explained.assertCheap("starts_with")
+}
+
 func TestFaultRelayFindsItsRowsByTheirKeys(t *testing.T) {
 	t.Parallel()
 	for _, inFlight := range []int{0, 2} {

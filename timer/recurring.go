@@ -398,7 +398,7 @@ WITH RECURSIVE turn AS MATERIALIZED (
     SELECT (SELECT min(destination) FROM ladder.recurring WHERE destination > name) FROM destinations WHERE name IS NOT NULL
 ), others AS (
     SELECT destination, key FROM destinations,
-        LATERAL (SELECT destination, key FROM ladder.recurring WHERE ` + hasPrefixInSQL("recurring", "name") + ` OFFSET 0) AS selected
+        LATERAL (SELECT destination, key FROM ladder.recurring WHERE destination = name AND ` + keyHasPrefixSQL + ` OFFSET 0) AS selected
     EXCEPT SELECT destination, key FROM given
 ), gone AS (
     DELETE FROM ladder.recurring AS r USING others WHERE r.destination = others.destination AND r.key = others.key RETURNING r.destination, r.key

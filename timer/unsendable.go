@@ -27,7 +27,7 @@ const resetAttemptsSQL = `attempts = CASE WHEN attempts = 1 AND ` + isUnsendable
 // lockOutboxPrefixSQL narrows the given SQL condition to the outbox rows with the destination $1
 // and the key prefix $2. The resulting SQL first locks these rows in key order, to avoid deadlocks.
 func lockOutboxPrefixSQL(condition string) string {
-	rows := hasPrefixSQL("outbox") + ` AND ` + condition
+	rows := hasPrefixSQL + ` AND ` + condition
 	return `(SELECT count(*) FROM (SELECT FROM ladder.outbox WHERE ` + rows + ` ORDER BY key, message_id FOR UPDATE) AS locked) > 0 AND ` + rows
 }
 
