@@ -37,7 +37,8 @@ func TestBudgetWaitsOnlyForLargeMessages(t *testing.T) {
 	})
 }
 
-// A trigger notes how many messages the relay holds after each claim.
+// A trigger notes how many messages the relay holds after each claim. Another notes the errors of
+// unsent rows, because these rows are gone by the end of the test.
 func TestRelayHoldsOneClaimOfLargeMessages(t *testing.T) {
 	t.Parallel()
 	b := newBacklog(t, 0, 0, 0)
@@ -52,6 +53,18 @@ func TestRelayHoldsOneClaimOfLargeMessages(t *testing.T) {
 		CREATE FUNCTION ladder.note() RETURNS trigger LANGUAGE plpgsql
 			AS 'BEGIN INSERT INTO ladder.claims SELECT count(*), now() FROM ladder.outbox; RETURN NULL; END';
 		CREATE TRIGGER claimed AFTER INSERT ON ladder.outbox EXECUTE FUNCTION ladder.note()`)
+	b.run(`CREATE TABLE ladder.errors (error text, at timestamptz);
+		CREATE FUNCTION ladder.note_error() RETURNS trigger LANGUAGE plpgsql
+			AS 'BEGIN INSERT INTO ladder.errors VALUES (NEW.error, now()); RETURN NULL; END';
+		CREATE TRIGGER unsent AFTER UPDATE OF error ON ladder.outbox FOR EACH ROW EXECUTE FUNCTION ladder.note_error()`)
+	defer func() {
+		if !t.Failed() {
+			return
+		}
+		t.Log("claims:", b.ask(b.pool, `SELECT coalesce(json_agg(claims ORDER BY at), '[]') FROM ladder.claims`))
+		t.Log("unsent rows:", b.ask(b.pool, `SELECT coalesce(json_agg(unsent ORDER BY at), '[]')
+			FROM (SELECT at, error, count(*) FROM ladder.errors GROUP BY at, error) AS unsent`))
+	}()
 	b.relay(pacedPublisher(t, b.url, ".mail", 2*time.Millisecond), timer.RelayConfig{})
 	b.awaitEmpty()
 	require.Equal(t, "500", b.ask(b.pool, `SELECT max(held) FROM ladder.claims WHERE at < (SELECT min(at) FROM ladder.claims) + interval '10 s'`))
