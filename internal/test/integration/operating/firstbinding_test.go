@@ -67,6 +67,46 @@ func TestFirstBindingIsolatesAQueueThatCanRefuse(t *testing.T) {
 	assert.Zero(t, fixture.AllArrived(t, 50, got))
 }
 
+func TestFirstDeclareNotesAnIsolationInTheNewJournal(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, withJournal(brief))
+	s.ruleQueues("mailer", false, map[string]any{"max-length": 8_000_000, "overflow": "reject-publish"})
+	o := s.operator.With(ops.Intent{Unnoted: func(err error) { assert.NoError(t, err) }})
+	require.NoError(t, o.Declare(fixture.Unhurried(t), ops.ConsumerObjects{Queue: "mailer"}))
+	assert.True(t, s.isIsolated("mailer"))
+	actions := s.journal().Actions(ops.Query{})
+	require.Len(t, actions, 1)
+	assert.Equal(t, ops.ActionIsolate, actions[0].Kind)
+	assert.Equal(t, 1, actions[0].Count)
+}
+
+func TestDeclareBindsQueuesAlthoughTheJournalFails(t *testing.T) {
+	t.Parallel()
+	mailer := ops.ConsumerObjects{Queue: "mailer", Destinations: []string{"mail"}}
+	assertBound := func(s *site) {
+		isMailer := func(d ops.Destination) bool { return d.Destination == "mail" && d.Target == mailer.Queue }
+		assert.True(s, slices.ContainsFunc(s.inspect().Destinations, isMailer))
+	}
+	t.Run("the broker refuses the stream", func(t *testing.T) {
+		t.Parallel()
+		s := newSite(t, brokertest.For(t).Broker, withJournal(brief))
+		s.addQueue(s.ladder.JournalStream(), false, nil)
+		require.ErrorContains(t, s.operator.Declare(fixture.Unhurried(t), mailer), s.ladder.JournalStream())
+		assertBound(s)
+	})
+	t.Run("the broker closes the connection once", func(t *testing.T) {
+		t.Parallel()
+		s := newSite(t, brokertest.For(t).Broker, withJournal(brief))
+		proxy, through := brokertest.Proxied(t, s.url)
+		proxy.Traffic()
+		proxy.SpoilAt("x-stream-max-segment-size-bytes")
+		o := s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(through) })
+		require.NoError(t, o.Declare(fixture.Unhurried(t), mailer))
+		assertBound(s)
+		assert.NotNil(t, s.inspect().Journal)
+	})
+}
+
 func TestIsolateAllSkipsQueuesThatAPolicyExpires(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
