@@ -28,10 +28,11 @@ type finding struct {
 	SeeAlso       []link
 }
 
-// A findingCount records how many problems an inspection found, for display in the navigation.
+// A findingCount records how many findings an inspection had, for display in the navigation.
 type findingCount struct {
-	at       time.Time
-	findings int
+	at          time.Time
+	findings    int
+	hasProblems bool
 }
 
 func (h *handler) showFindings(r *request) (any, error) {
@@ -58,7 +59,11 @@ func (h *handler) inspect(r *request) (report *ops.Report, page findingsPage, er
 	page = newFindings(report, timers, h.queues(report, r.mayChange), r.mayChange)
 	r.brokerReport = report
 	h.lastReport.Store(report)
-	h.lastFindingCount.Store(&findingCount{time.Now(), len(page.Findings)})
+	h.lastFindingCount.Store(&findingCount{
+		at:          time.Now(),
+		findings:    len(page.Findings),
+		hasProblems: page.hasProblems(),
+	})
 	return report, page, nil
 }
 
@@ -114,10 +119,17 @@ func (f finding) isAboutMessages() bool {
 	return f.Code == ops.FailedNotEmpty || f.Code == ops.ParkingNotEmpty
 }
 
-// forOverview returns at most limit findings. It omits findings about failed and parked messages,
-// because the overview has its own sections for those messages.
+// hasProblems reports whether any finding is more than a note.
+func (p findingsPage) hasProblems() bool {
+	return slices.ContainsFunc(p.Findings, func(f finding) bool { return !overview.IsNote(f.Finding) })
+}
+
+// forOverview returns at most limit findings. It omits notes and the findings about failed and
+// parked messages, because the overview shows these in other places.
 func (p findingsPage) forOverview(limit int) findingsPage {
-	all := slices.DeleteFunc(slices.Clone(p.Findings), finding.isAboutMessages)
+	all := slices.DeleteFunc(slices.Clone(p.Findings), func(f finding) bool {
+		return f.isAboutMessages() || overview.IsNote(f.Finding)
+	})
 	p.Findings = all[:min(limit, len(all))]
 	p.More = max(0, len(all)-limit)
 	return p

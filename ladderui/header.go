@@ -96,8 +96,12 @@ func (h *handler) navLinks(report *ops.Report, s extras) (links []navLink) {
 		counts["timers"] = new(int64(s.TimerSummary.Timers))
 		counts["schedules"] = new(int64(s.TimerSummary.Schedules))
 	}
+	canBeBad := []string{"failed", "parked"}
 	if last := h.lastFindingCount.Load(); last != nil && time.Since(last.at) < maxCacheAge {
 		counts["findings"] = new(int64(last.findings))
+		if last.hasProblems {
+			canBeBad = append(canBeBad, "findings")
+		}
 	}
 	for _, name := range []string{"", "retrying", "failed", "parked", "timers", "schedules", "history", "findings", "explain"} {
 		l := navLink{link: link{name, pages[name].title}}
@@ -105,7 +109,7 @@ func (h *handler) navLinks(report *ops.Report, s extras) (links []navLink) {
 		l.IsUnknown = hasCount && n == nil
 		if n != nil {
 			l.Count = humanize.Number(*n)
-			if *n > 0 && slices.Contains([]string{"failed", "parked", "findings"}, name) {
+			if *n > 0 && slices.Contains(canBeBad, name) {
 				l.Class = "bad"
 			}
 		}

@@ -23,6 +23,7 @@ type overviewPage struct {
 	*dashboard
 	Tabs     []tab
 	Findings findingsPage
+	Notes    []string // the findings that are not problems
 	Healthy  bool
 	// NoManagementAPI is true if the management API is not configured or has failed. APIUnreachable
 	// is true only in the second case.
@@ -56,9 +57,10 @@ func (h *handler) showOverview(r *request) (any, error) {
 	}
 	page := overviewPage{dashboard: h.newDashboard(r, report, waitForExtras, ""), Findings: findings.forOverview(maxOverviewFindings)}
 	page.Tabs = page.Period.tabs("./")
+	page.Notes = overview.FindingNotes(report)
 	page.NoManagementAPI = report.FailedQueues == nil
 	page.APIUnreachable = hasFinding(report, ops.ManagementUnreachable)
-	nothingFound := len(findings.Findings) == 0 && report.Stranded == ""
+	nothingFound := !findings.hasProblems() && report.Stranded == ""
 	page.Healthy = nothingFound && page.IsHealthy() && !page.HasRetries
 	r.write("overview", page)
 	why := h.newReasonsSection(r, report, page.dashboard, h.queues(report, r.mayChange))

@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderui"
@@ -164,6 +165,42 @@ func TestFaultLongWhenWillTheBacklogBeGone(t *testing.T) {
 	page.click(`//a[.="See the queue"]`)
 	page.sees("Backlog in the last hour")
 	assert.Contains(t, eval[string](page, `document.querySelector(".spark").textContent`), "at most ")
+}
+
+// Amazon MQ gives all queues such a limit.
+func TestALargeLimitIsANoteInTheOverview(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	setLimit := func(limit int) {
+		policy := brokertest.Policy{
+			Pattern:    `^ladder\.|\.failed$`,
+			ApplyTo:    "queues",
+			Definition: map[string]any{"max-length": limit, "overflow": "reject-publish"},
+		}
+		require.NoError(t, brokertest.For(t).Broker.SetPolicy(t.Context(), fixture.VHostOf(t, s.url), "default", policy))
+	}
+	await := func(path, text string) (page string) {
+		testwait.Poll(stepLimit, func() bool {
+			_, page = s.ask(http.MethodGet, path, nil)
+			return strings.Contains(page, text)
+		})
+		require.Contains(t, page, text)
+		return page
+	}
+	const calmCount = `id="count-findings" data-live>1<`
+	const redCount = `id="count-findings" data-live><b class="bad">`
+
+	setLimit(8_000_000)
+	assert.NotContains(t, await("findings", "warning: policy-max-length"), "No problems found")
+	page := await("", "no harm yet")
+	contains(t, page, "No problems found", `<p class="note">policy-max-length: policy default: It applies to`)
+	assert.NotContains(t, page, `class="finding`)
+	assert.NotContains(t, page, redCount)
+	await("waiting", calmCount)
+
+	setLimit(10)
+	assert.NotContains(t, await("", "error: policy-max-length"), "No problems found")
+	await("waiting", redCount)
 }
 
 func TestUnknownQueuesHaveNoPage(t *testing.T) {

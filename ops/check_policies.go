@@ -326,10 +326,20 @@ func hasDelayedRetry(s *snapshot.Snapshot, q management.Queue, _ any) bool {
 
 const changePolicyRemedy = "Change the policy's pattern or priority so that it does not apply to the ladder, or remove this key from it."
 
+// headroomRemedy belongs only to the rule with hasHeadroom.
+const headroomRemedy = "You can keep the policy if these queues stay far below the limit. Otherwise raise the limit, or change the policy so that it does not apply to the ladder."
+
+// isHeadroomFinding reports whether f comes from the rule with hasHeadroom. Other rules have the
+// same code and severity, and a new field in Finding would break unkeyed literals, so the remedy
+// identifies the rule.
+func isHeadroomFinding(f Finding) bool {
+	return f.Code == PolicyMaxLength && f.Remedy == headroomRemedy
+}
+
 func (r *policyRule) remedy() string {
 	switch {
 	case r.roles == roleLevel|roleParking|roleStopped|roleEntry|roleHolding:
-		return "You can keep the policy if these queues stay far below the limit. Otherwise raise the limit, or change the policy so that it does not apply to the ladder."
+		return headroomRemedy
 	case r.roles == roleFailed && r.code == PolicyTTL:
 		return "Change the policy's pattern so that it does not match failed queues, for example by ending it with $. To delete old failures, run `ladder failed drop QUEUE --until 30d --note TEXT`."
 	case r.roles == roleFailed || r.roles == roleMissingFailed:

@@ -131,14 +131,19 @@ func (s *status) addUnreadFailures() {
 	s.addUnreadQueues("which failed queue belongs to %s. Only the total counts those in --failed-queues", func(q ops.ConsumerQueue) bool { return missing[ladder.FailedQueue(q.Queue)] })
 }
 
-// notes describes unbound queues, stopped and stranded messages, a past restart, and policies
-// without an effect. Notes do not change the exit code themselves.
+// notes describes unbound queues, stopped and stranded messages, a past restart, and policies that
+// do no harm. Notes do not change the exit code themselves.
 func (s *status) notes() []string {
 	notes := slices.Concat(s.totals.Unbound, overview.StoppedNotes(s.ladder, s.Report))
 	if s.Stranded != "" {
 		notes = append(notes, s.Stranded)
 	}
-	return slices.Concat(notes, notesWithCode(s.Report, ops.BrokerRestarted), notesWithCode(s.Report, ops.PolicyDeadLetter))
+	return slices.Concat(
+		notes,
+		notesWithCode(s.Report, ops.BrokerRestarted),
+		notesWithCode(s.Report, ops.PolicyDeadLetter),
+		overview.FindingNotes(s.Report),
+	)
 }
 
 func notesWithCode(r *ops.Report, code ops.Code) []string {
@@ -163,8 +168,8 @@ func (s *status) exchange() *exchangeStatus {
 	return &exchangeStatus{name, 0}
 }
 
-// findingsOf returns the findings of one severity, without those that undecidedProblems sums up,
-// and without those about consumers' queues that are not shown.
+// findingsOf returns the findings of one severity. It omits those that are only notes, those that
+// undecidedProblems sums up, and those about consumers' queues that are not shown.
 func (s *status) findingsOf(severity ops.Severity) (all []ops.Finding) {
 	queues := map[string]ops.ConsumerQueue{}
 	for _, q := range s.Queues {
@@ -174,6 +179,7 @@ func (s *status) findingsOf(severity ops.Severity) (all []ops.Finding) {
 		q, isAboutQueue := queues[f.Object]
 		switch {
 		case f.Severity != severity,
+			overview.IsNote(f),
 			f.Code == ops.FailedNotEmpty,
 			f.Code == ops.ParkingNotEmpty && f.Object == "queue "+s.Parking.Queue,
 			isAboutQueue && severity == ops.Warning && !s.totals.Includes(q.Queue):

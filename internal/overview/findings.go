@@ -1,11 +1,28 @@
 package overview
 
 import (
+	"fmt"
 	"strings"
 
+	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
+
+// IsNote reports whether the status and the overview show a finding as a note instead of a problem.
+// Hosted brokers give all queues a large length limit, which needs no attention until a queue nears
+// that limit.
+func IsNote(f ops.Finding) bool { return inside.Of(new(ops.Operator)).IsHeadroomFinding(f) }
+
+// FindingNotes returns a line like those of [ops.Report].Notes for each finding that [IsNote].
+func FindingNotes(report *ops.Report) (notes []string) {
+	for _, f := range report.Findings {
+		if IsNote(f) {
+			notes = append(notes, fmt.Sprintf("%s: %s: %s", f.Code, f.Object, f.Problem))
+		}
+	}
+	return notes
+}
 
 // MergeFindings returns the findings for display. A node that is down causes an [ops.MemberDown]
 // for every queue, and the result has one finding in their place. If a Problem begins with the
