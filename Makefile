@@ -68,16 +68,21 @@ demo: ## watch messages with all kinds of delays arrive, on a broker that it fin
 
 # Tests that need a server skip themselves, unless they call brokertest.Quick.
 .PHONY: test
-test: PACKAGES = $(QUICK)
-test: RACE =
 test: ## run the unit tests, the simulation, and the main paths on a real broker that it finds or installs
 	@scripts/ensure-broker
 	@echo '==> 1 of 2: unit tests and the simulation (the first run has to compile them)'
 	@GOGC=400 $(GO) test $(filter-out $(QUICK) ./bench/%,$(sort $(TESTED))) $(BUILDARGS) $(TESTFLAGS)
 	@echo '==> 2 of 2: delays, parking, retries, failures, replay and the command, on a real broker'
+	@$(MAKE) --no-print-directory test-broker
+	@echo '==> passed; make test-all adds the slow tests and the race detector'
+
+.PHONY: test-broker
+test-broker: PACKAGES = $(QUICK)
+test-broker: RACE =
+test-broker: ## run only the second step of make test, for example on another version of RabbitMQ
+	@scripts/ensure-broker
 	@$(COMPILE)
 	@$(WITHBROKER) $(GO) test $(PACKAGES) $(BUILDARGS) -p 4 -parallel 4 $(TESTFLAGS)
-	@echo '==> passed; make test-all adds the slow tests and the race detector'
 
 .PHONY: test-all
 test-all: test-race test-slow test-holding test-faults test-modules test-long test-watermill test-dist compat ## run all tests: the nine targets below

@@ -20,6 +20,12 @@ jobs:
     with:
       stages: demo quick
       rabbitmq: 3.10.8-management
+  between:
+    name: between, RabbitMQ 4.0
+    uses: ./.github/workflows/stages.yml
+    with:
+      stages: between
+      rabbitmq: 4.0.5-management
   newest:
     name: demo quick, RabbitMQ 4.4
     uses: ./.github/workflows/stages.yml

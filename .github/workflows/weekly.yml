@@ -44,6 +44,12 @@ jobs:
     with:
       stages: oldest
       rabbitmq: 3.10-management
+  between:
+    name: RabbitMQ 4.0.5
+    uses: ./.github/workflows/stages.yml
+    with:
+      stages: between_slow
+      rabbitmq: 4.0.5-management
   rest:
     name: ${{ matrix.stages }}
     strategy:
