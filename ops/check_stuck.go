@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
@@ -66,6 +67,8 @@ func (d *diagnosis) checkStuckEntries() {
 		case snapshot.QueueDown:
 			problem = "It is down."
 			remedy = "Resolve its other finding first."
+		default:
+			remedy = d.withStoppedQueueHint(remedy)
 		}
 		object := "queue " + cmp.Or(e.Target, e.Queue)
 		if e.Exchange != "" {
@@ -193,7 +196,18 @@ func (d *diagnosis) spareQueueRemedy(bind, unbind string) string {
 		remedy += " If the broker's log reports a dead-letter cycle, a publisher has copied the header x-death from an earlier delivery. " +
 			"RabbitMQ 3 never passes such a message on, so make the publisher drop that header."
 	}
-	return remedy
+	return d.withStoppedQueueHint(remedy)
+}
+
+// withStoppedQueueHint begins a remedy with how to find a stopped quorum queue, on the versions
+// where an inspection cannot.
+func (d *diagnosis) withStoppedQueueHint(remedy string) string {
+	if !version.HidesStoppedQueues(d.snapshot.Broker.Version) {
+		return remedy
+	}
+	return fmt.Sprintf("On RabbitMQ 3.13 and 4.0, an inspection can't see that a quorum queue has stopped on a running node. "+
+		"Run `rabbitmq-queues quorum_status %s QUEUE` for each queue that should get these messages, and restart each node that it lists as noproc. %s",
+		suggest.VHost("--vhost", d.snapshot.Broker.VHost), remedy)
 }
 
 // restartWorkersRemedy says how to restart the dead-letter workers of the given queues. A restart

@@ -50,6 +50,29 @@ func TestTheRestOfABacklogIsNeverWell(t *testing.T) {
 	}
 }
 
+func TestStuckRemedyNamesStoppedQueuesWhereTheyAreUnseen(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{Levels: 3})
+	require.NoError(t, err)
+	names := entry.Of(l.String(), "orders")
+	for version, unseen := range map[string]bool{"3.12.14": false, "3.13.0": true, "4.0.9": true, "4.1.0": false, "": false} {
+		s := snapshot.New()
+		s.Broker.Version = version
+		s.Broker.VHost = "shop"
+		s.DeadLetters.Stuck[l.Level(1)] = 1
+		s.Entries.Queues[names] = management.Queue{Name: names.Queue(), DeadLettering: new(int64(2))}
+		s.Entries.BacklogAge[names] = time.Hour
+		s.Bindings[names.Queue()] = []management.Binding{{Destination: "orders", DestinationType: "queue"}}
+		d := diagnosis{ladder: l, snapshot: s}
+		d.checkDeadLetters()
+		d.checkStuckEntries()
+		require.Len(t, d.findings, 2, version)
+		for _, f := range d.findings {
+			assert.Equal(t, unseen, strings.Contains(f.Remedy, "`rabbitmq-queues quorum_status --vhost 'shop' QUEUE`"), "%s: %s", version, f.Remedy)
+		}
+	}
+}
+
 func TestAStuckMessageKeepsTheLogBefore43(t *testing.T) {
 	t.Parallel()
 	l, err := ladder.New(ladder.Config{Levels: 3})

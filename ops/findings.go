@@ -172,7 +172,8 @@ const (
 	// ladder's prefix, such as the timer of a pause. A cluster of two nodes is reported too.
 	FewMembers Code = "few-members"
 	// QueueNotRunning is a classic queue whose node is down, a quorum queue without a leader, or a
-	// queue that does not answer. The check covers the same queues as for [NoMajority].
+	// queue that does not answer. The check covers the same queues as for [NoMajority]. On RabbitMQ
+	// 3.13 and 4.0, it misses a quorum queue that has stopped on a running node.
 	QueueNotRunning Code = "queue-not-running"
 	// OtherGeometry is a second ladder with the same name, but another unit or number of levels.
 	OtherGeometry Code = "other-geometry"

@@ -29,6 +29,13 @@ func SupportsDeliveryTime(version string) bool { return AtLeast(version, 4, 4, 0
 // does not count towards a quorum queue's delivery limit.
 func NackSkipsDeliveryLimit(version string) bool { return AtLeast(version, 4, 3, 0) }
 
+// HidesStoppedQueues reports whether a version's management API shows a quorum queue as running if
+// the queue has stopped, but its node has not. From 3.13, the field "online" lists the nodes that
+// run, and the health check for leaders exists only from 4.1.
+func HidesStoppedQueues(version string) bool {
+	return AtLeast(version, 3, 13, 0) && Before(version, 4, 1, 0)
+}
+
 // parse returns the major, minor and patch number. A missing patch number is 0. parse does not
 // allocate, because it runs for each publish.
 func parse(version string) (numbers [3]int, known bool) {

@@ -369,6 +369,7 @@ func TestFaultLongInspectStuckDeadLetters(t *testing.T) {
 func TestFaultInspectAQueueWithoutALeader(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.Controlled(t), fixture.Slow())
+	s.skipIfStoppedQueuesAreHidden()
 	s.healthy()
 	for queue, says := range map[string]string{s.ladder.Level(1): "no leader", boundQueue: "a level stands still for all destinations"} {
 		s.tellMember(queue, "stop")

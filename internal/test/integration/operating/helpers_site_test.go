@@ -17,6 +17,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
+	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -143,6 +144,14 @@ func (s *site) tellMember(queue, call string) {
 		code += ", {ok, _, _} = ra:members(Member, 60000)"
 	}
 	s.withMember(queue, code)
+}
+
+// skipIfStoppedQueuesAreHidden skips the rest of a test that expects a finding for a stopped member.
+func (s *site) skipIfStoppedQueuesAreHidden() {
+	s.Helper()
+	if version.HidesStoppedQueues(s.broker.Version()) {
+		s.Skip("on RabbitMQ 3.13 and 4.0, the management API does not show that a quorum queue has stopped on a running node")
+	}
 }
 
 // withMember runs Erlang code on the broker, with the only member of a quorum queue in Member.

@@ -122,6 +122,7 @@ func TestFaultLongInspectAFullQueue(t *testing.T) {
 	retryNow(found)
 	s.until("all have arrived", func() bool { return s.depth(boundQueue) == 150 })
 
+	s.skipIfStoppedQueuesAreHidden()
 	for queue, says := range map[string]string{s.ladder.EntryQueue(boundQueue): "a level stands still", boundQueue: "wait in its entry queue"} {
 		s.tellMember(queue, "stop")
 		s.findsSaying(ops.QueueNotRunning, "queue "+queue, says)

@@ -169,6 +169,7 @@ func TestFaultLongInspectHoldingQueuesThatStandStill(t *testing.T) {
 	for _, queue := range queues[:3] {
 		deleteQueue(queue)(s)
 	}
+	s.skipIfStoppedQueuesAreHidden()
 	s.tellMember(queues[3], "stop")
 	s.until("it finds the stopped queue", func() bool {
 		return slices.ContainsFunc(s.inspect().Findings, func(f ops.Finding) bool {

@@ -29,6 +29,7 @@ func objectsWith(report *ops.Report, code ops.Code) (objects []string) {
 func TestFaultFirstInspectionFindsAStoppedLevel(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.Controlled(t), fixture.Slow())
+	s.skipIfStoppedQueuesAreHidden()
 	level := s.ladder.Level(1)
 	s.publish("", level, amqp.Publishing{})
 	s.until("it has statistics", func() bool { return s.inspect().Levels[1].DeadLettering != nil })
