@@ -224,7 +224,8 @@ func (d *diagnosis) checkStreams() {
 				"This library's Publisher prevents that, but other programs and early versions do not.",
 			"Bind a quorum queue instead, and "+d.unbindStreamRemedy(name)+". Messages without a queue "+unroutable+".")
 	}
-	why := "A known cause is a message that a stream cannot hold, in any virtual host. Another is a quorum queue that was deleted under load."
+	why := "A known cause is a message that a stream cannot hold, in any virtual host. " +
+		"Others are a quorum queue that was deleted under load, and an overload in which declarations timed out."
 	first := "Search the node's log for rabbit_fifo_dlx_worker, and unbind the stream if there is one."
 	if len(streams) > 0 {
 		why = "The likely cause is a message for the stream " + broker.Abbreviate(streams) + ", for example with a decimal header."
