@@ -32,7 +32,7 @@ minutes:
   /metrics
   /metrics/detailed?vhost=%2F&family=queue_coarse_metrics&family=queue_exchange_metrics&family=channel_queue_exchange_metrics&family=queue_metrics
 
-RabbitMQ 4 does not need channel_queue_exchange_metrics. RabbitMQ 3.10 has that family instead of queue_exchange_metrics, because
+RabbitMQ 4 does not need channel_queue_exchange_metrics. RabbitMQ 3 has that family instead of queue_exchange_metrics, because
 it counts published messages only by channel. The family queue_metrics is for the holding queues of RabbitMQ 4.4.
 With --endpoint per-object, /metrics/per-object is enough.
 

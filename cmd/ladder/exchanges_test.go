@@ -17,6 +17,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/shelltest"
+	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -211,10 +212,10 @@ func TestExchangeFlagWithTopicPermissions(t *testing.T) {
 	user.do("publish --exchange shop.events allowed 0s")
 	h.expect("allowed", "input")
 	permit("ladder.2x100ms.delivery", "^allowed$")
-	switch r := user.run("publish --exchange shop.events allowed 0s"); {
-	case strings.HasPrefix(h.broker.Version(), "3.10."):
+	r := user.run("publish --exchange shop.events allowed 0s")
+	if version.Before(h.broker.Version(), 4, 0, 3) {
 		h.expect("allowed", "input")
-	case h.broker.Version() >= "4.0.3":
+	} else {
 		assert.Contains(t, r.err, "access to topic '0.0.ladder-exchange~shop~events'")
 	}
 }
