@@ -43,8 +43,8 @@ func (d *dispatcher) renewLeases(ctx context.Context) {
 	}
 }
 
-// changeLeased locks the rows, and runs a statement whose arguments are the arrays of rows, and
-// then the further columns. No statement checks which relay has the lease.
+// changeLeased locks the rows, and then runs the statement. Its arguments are the three arrays of
+// rows, followed by columns. No statement checks which relay has the lease.
 func (r *Relay) changeLeased(ctx context.Context, statement string, rows rowKeys, columns ...any) error {
 	if len(rows.ids) == 0 {
 		return nil

@@ -64,8 +64,8 @@ const (
 	// Each partition of a table has the same ctids, so the condition also compares the message's
 	// id. That comparison avoids "=", which would allow the plain join again.
 	//
-	// An update gives a row a new ctid. So an earlier statement of the transaction must have
-	// inserted the row, or locked it with lockRowsSQL.
+	// An update gives a row a new ctid. The condition can therefore miss a row, unless an earlier
+	// statement of the transaction has inserted the row, or locked it with lockRowsSQL.
 	hasRowKeySQL = `ctid = (` + findRowSQL + `) AND message_id IS NOT DISTINCT FROM id::uuid`
 )
 

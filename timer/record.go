@@ -9,6 +9,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/rabbitladder/ladder"
 )
 
@@ -104,7 +107,7 @@ func (d *dispatcher) recordOutcomes(ctx context.Context, outcomes []outcome) {
 			}
 		}
 	}
-	if err := d.changeLeased(ctx, deleteSentSQL, sent); err != nil {
+	if err := d.deleteSent(ctx, sent); err != nil {
 		d.logger.WarnContext(ctx, "timer relay: could not delete sent messages, so they may be sent again", "messages", len(sent.ids), "error", err)
 	}
 	if err := d.changeLeased(ctx, recordUnsentSQL, unsent.rowKeys, unsent.givenBack, unsent.errors, unsent.maxAttempts, unsent.jitters); err != nil {
@@ -113,6 +116,28 @@ func (d *dispatcher) recordOutcomes(ctx context.Context, outcomes []outcome) {
 	for _, o := range outcomes {
 		o.recorded()
 	}
+}
+
+// deleteSent deletes the rows of confirmed messages. Locking them takes half as long as the delete
+// itself, so they are locked only for a second try, if the first one has missed a row.
+func (r *Relay) deleteSent(ctx context.Context, sent rowKeys) error {
+	if len(sent.ids) == 0 {
+		return nil
+	}
+	var deleted pgconn.CommandTag
+	err := r.withRetry(ctx, func(ctx context.Context) error {
+		return r.pool.withIndexScans(ctx, func(b *pgx.Batch) {
+			statement := b.Queue(r.timers.inSchema(deleteSentSQL), sent.destinations, sent.keys, sent.ids)
+			statement.Exec(func(tag pgconn.CommandTag) error {
+				deleted = tag
+				return nil
+			})
+		})
+	})
+	if err != nil || deleted.RowsAffected() == int64(len(sent.ids)) {
+		return err
+	}
+	return r.changeLeased(ctx, deleteSentSQL, sent)
 }
 
 func (d *dispatcher) logFailure(ctx context.Context, c claimedTimer, err error) {
