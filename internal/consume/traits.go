@@ -55,6 +55,8 @@ func newQueueTraits(info declare.QueueInfo, brokerVersion string, config *Config
 // mayCount reports whether the queue may count a message's deliveries towards a limit. A classic
 // queue never does, but a quorum queue can pass for one (see declare.QueueInfo). Such a queue
 // reveals itself when it delivers a message again, because only a quorum queue adds a count.
+//
+// A count that a publisher has copied misleads this test. The message can then lose its place.
 func (t queueTraits) mayCount(raw amqp.Delivery) bool {
 	counted := raw.Redelivered && deliveryCount(raw) > 0
 	return counted || !t.seemsClassic
@@ -84,8 +86,8 @@ func nearLimitCount(info declare.QueueInfo, brokerVersion string) int64 {
 		// No message needs special care, because before RabbitMQ 4.3 a nack counts towards the limit
 		// just as a channel close does.
 		return math.MaxInt64
-	case info.Arguments == nil:
-		return 1 // the delivery limit is unknown
+	case info.Arguments == nil || info.Classic:
+		return 1 // the delivery limit is unknown; mayCount exempts a queue that is really classic
 	default:
 		// Be cautious, because a policy can lower the delivery limit.
 		limit := min(deliveryLimit(info, brokerVersion), defaultDeliveryLimit)

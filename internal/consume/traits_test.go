@@ -48,7 +48,7 @@ func TestDeliveryCountRevealsAQuorumQueueThatSeemsClassic(t *testing.T) {
 	on := func(version string) *subscription {
 		return newSubscription(newQueueTraits(info, version, new(Config)), prefetchPlan{})
 	}
-	counted := amqp.Table{"x-delivery-count": int64(9)}
+	counted := amqp.Table{"x-delivery-count": int64(1)}
 	for name, c := range map[string]struct {
 		raw    amqp.Delivery
 		quorum bool

@@ -49,10 +49,10 @@ func TestFaultQuorumQueueThatPassesForClassic(t *testing.T) {
 		if !version.NackSkipsDeliveryLimit(broker.Version()) {
 			t.Skip("before RabbitMQ 4.3, each requeue counts")
 		}
-		const defaultLimit = 20
-		s := newService(t, broker.URL(broker.LastingVHost(t)), amqp.Table{"x-queue-type": "quorum", singleActive: true})
+		const limit = 4
+		s := newService(t, broker.URL(broker.LastingVHost(t)), amqp.Table{"x-queue-type": "quorum", singleActive: true, "x-delivery-limit": int64(limit)})
 		config := ladder.ConsumerConfig{QueueArguments: map[string]any{"x-queue-type": "classic", singleActive: true}, Concurrency: 1}
-		s.interruptRepeatedly(defaultLimit+2, config)
+		s.interruptRepeatedly(limit+2, config)
 		s.start("last", config)
 		s.awaitAll()
 	})
