@@ -90,7 +90,8 @@ func (q *queue) loadLimits(ctx context.Context) error {
 	}
 	facts, _ := declare.DiscoverQueue(ctx, l.session, q.name, map[string]any{})
 	kind, _ := facts.Arguments["x-queue-type"].(string)
-	kind = cmp.Or(kind, "quorum") // a quorum queue can pass for a classic one, and is full sooner
+	// A quorum queue can pass for a classic one, and its byte limit also counts headers.
+	kind = cmp.Or(kind, "quorum")
 	argument := func(key string) (int64, bool) { return table.Integer(facts.Arguments["x-"+key]) }
 	q.limits = limitsOf(kind, l.session.Version(), argument)
 	q.limits.hasDeadLetterExchange = facts.Arguments["x-dead-letter-exchange"] != nil
