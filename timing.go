@@ -51,19 +51,19 @@ func (w *worker) logIfEarly(r *receivedMessage) {
 	}
 }
 
-// watchHandler returns a timer that logs the message ten seconds after HandlerTimeout. Without a
-// timeout, it waits for the five minutes after which `ladder status` calls a queue stalled.
-func (w *worker) watchHandler(d *Delivery) *time.Timer {
+// hangLimit returns how long a handler may run before it is logged: until ten seconds after
+// HandlerTimeout, or else for the five minutes after which `ladder status` calls a queue stalled.
+func (w *worker) hangLimit() time.Duration {
 	const (
 		stalledAfter = 5 * time.Minute
 		gracePeriod  = 10 * time.Second
 	)
-	destination, id := d.Destination, d.MessageId // the handler may change d
-	limit := stalledAfter
 	if timeout := w.config.HandlerTimeout; timeout > 0 {
-		limit = max(timeout, timeout+gracePeriod) // the sum can overflow
+		return max(timeout, timeout+gracePeriod) // the sum can overflow
 	}
-	return time.AfterFunc(limit, func() {
-		w.logger.Warn(logHanging, "queue", w.config.Queue, "destination", destination, "message_id", id, "after", limit.String())
-	})
+	return stalledAfter
+}
+
+func (c *handlerCall) logHanging() {
+	c.worker.logger.Warn(logHanging, append(c.attributes(), "after", c.worker.hangLimit().String())...)
 }

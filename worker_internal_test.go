@@ -1,6 +1,7 @@
 package ladder
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -40,3 +41,18 @@ func TestDeadLetteredRetryStartsAfreshOnlyInAnotherQueue(t *testing.T) {
 	assert.Equal(t, 5, same.Attempt)
 	assert.Contains(t, same.Headers, headerFailed)
 }
+
+// TestHandlingAllocations shows what a correct handler costs. Not parallel: AllocsPerRun counts the
+// allocations of the whole process.
+func TestHandlingAllocations(t *testing.T) { //nolint:paralleltest // see above
+	l, err := New(Config{})
+	require.NoError(t, err)
+	w, _, err := internals{}.NewWorker(l, ConsumerConfig{Queue: "work"}, func(context.Context, *Delivery) error { return nil }, nil)
+	require.NoError(t, err)
+	raw := amqp.Delivery{Acknowledger: acceptingAcknowledger{}, RoutingKey: "work", MessageId: "m", Body: []byte("body")}
+	assert.LessOrEqual(t, testing.AllocsPerRun(1000, func() { w.Handle(t.Context(), raw) }), 10.0)
+}
+
+type acceptingAcknowledger struct{ amqp.Acknowledger }
+
+func (acceptingAcknowledger) Ack(uint64, bool) error { return nil }

@@ -15,6 +15,8 @@ var testsOfMishaps = []string{
 	"TestFailingHandlersAreNotWell",
 	// Handlers fail, and there is a journal.
 	"TestFailingHandlersAreNotWell",
+	// A handler calls Nack, and returns nil.
+	"TestNackIsLoggedIfTheHandlerReturnsNil",
 	// A provider is down.
 	"TestStatusNamesMishaps TestFaultLongAlertsFireAndStaySilent",
 	// One customer is down.
