@@ -1,6 +1,8 @@
 package ladderwatermill
 
 import (
+	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/laddertest"
 )
 
 // The metadata have whole seconds. They are written at different fractions of a second, and read
@@ -71,4 +74,25 @@ func TestRetriesByDefault(t *testing.T) {
 		assert.InEpsilon(t, want, wait, 0.21, "after attempt %d", attempt)
 		assert.LessOrEqual(t, wait, time.Minute)
 	}
+}
+
+// The rest of a delay is computed from an instant, so it can be very short in a correct program.
+func TestShortDelayLacksNoUnit(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
+		var log strings.Builder
+		connection := &ladder.Connection{Logger: slog.New(slog.NewTextHandler(&log, nil))}
+		p := Publisher{b.PublisherWith(ladder.PublisherConfig{Connection: connection})}
+		m := message.NewMessage("17", nil)
+		delay.Message(m, delay.Until(time.Now().Add(time.Microsecond)))
+		require.NoError(t, p.Publish("mail", m))
+		assert.Empty(t, log.String())
+		b.Advance(0)
+		assert.Empty(t, b.Parked(), "the message is not early")
+		b.Advance(time.Second)
+		assert.Len(t, b.Parked(), 1)
+	})
 }

@@ -56,11 +56,19 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 			headers[key] = value
 		}
 		msg := amqp.Publishing{MessageId: m.UUID, Headers: headers, Body: m.Payload}
-		if err := p.publisher.PublishDelayed(context.WithoutCancel(m.Context()), topic, wait, msg); err != nil {
+		if err := p.publish(context.WithoutCancel(m.Context()), topic, wait, msg); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (p *Publisher) publish(ctx context.Context, topic string, wait time.Duration, msg amqp.Publishing) error {
+	// The rest of a delay can be this short. PublishDelayed would warn that it may lack its unit.
+	if 0 < wait && wait < time.Millisecond {
+		return p.publisher.PublishAt(ctx, topic, time.Now().Add(wait), msg)
+	}
+	return p.publisher.PublishDelayed(ctx, topic, wait, msg)
 }
 
 // Close waits for publishes in progress. Later calls of Publish fail.

@@ -1,0 +1,188 @@
+//nolint:thelper // they are tests
+package ladder_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/laddertest"
+)
+
+// A unitLog is the log of a connection.
+type unitLog struct{ text strings.Builder }
+
+func (l *unitLog) connection() *ladder.Connection {
+	return &ladder.Connection{URLs: []string{"amqp://localhost"}, Logger: slog.New(slog.NewTextHandler(&l.text, nil))}
+}
+
+// warned returns the durations in each line that warns of a missing unit.
+func (l *unitLog) warned() (durations []string) {
+	for line := range strings.Lines(l.text.String()) {
+		if strings.Contains(line, "level=WARN") && strings.Contains(line, "may lack its unit") {
+			_, named, _ := strings.Cut(line, "durations=")
+			durations = append(durations, strings.Trim(named, "\"\n"))
+		}
+	}
+	return durations
+}
+
+// This test finds the fields by reflection, so that it also covers a new one.
+func TestEachDurationOfAConfigurationNeedsItsUnit(t *testing.T) {
+	t.Parallel()
+	type configs struct {
+		connection *ladder.Connection
+		publisher  ladder.PublisherConfig
+		consumer   ladder.ConsumerConfig
+		backoff    ladder.ExponentialBackoff
+	}
+	consume := func(l *ladder.Ladder, c *configs) error {
+		c.consumer.Connection = c.connection
+		c.consumer.Queue = "work"
+		c.consumer.Retry = &c.backoff
+		_, err := ladder.NewConsumer(l, c.consumer)
+		return err
+	}
+	publish := func(l *ladder.Ladder, c *configs) error {
+		c.publisher.Connection = c.connection
+		_, err := internals.NewPublisher(l, c.publisher, routing{})
+		return err
+	}
+	for _, subject := range []struct {
+		prefix string
+		of     func(*configs) reflect.Value
+		create func(*ladder.Ladder, *configs) error
+	}{
+		{"Connection.", func(c *configs) reflect.Value { return reflect.ValueOf(c.connection) }, consume},
+		{"", func(c *configs) reflect.Value { return reflect.ValueOf(&c.publisher) }, publish},
+		{"", func(c *configs) reflect.Value { return reflect.ValueOf(&c.consumer) }, consume},
+		{"RateLimit.", func(c *configs) reflect.Value { return reflect.ValueOf(&c.consumer.RateLimit) }, consume},
+		{"Retry.", func(c *configs) reflect.Value { return reflect.ValueOf(&c.backoff) }, consume},
+	} {
+		for field := range subject.of(new(configs)).Type().Elem().Fields() {
+			if !field.IsExported() || field.Type != reflect.TypeFor[time.Duration]() {
+				continue
+			}
+			var log unitLog
+			c := &configs{connection: log.connection()}
+			subject.of(c).Elem().FieldByIndex(field.Index).SetInt(30)
+			want := subject.prefix + field.Name + " 30ns"
+			if err := subject.create(small(t), c); err != nil {
+				require.ErrorContains(t, err, want)
+				continue
+			}
+			assert.Equal(t, []string{want}, log.warned())
+		}
+	}
+}
+
+func TestConsumerWarnsOnceOfMissingUnits(t *testing.T) {
+	t.Parallel()
+	const least = time.Millisecond
+	for name, c := range map[string]struct {
+		config ladder.ConsumerConfig
+		result error
+		want   []string
+	}{
+		"several settings": {
+			ladder.ConsumerConfig{HandlerTimeout: 30, Retry: ladder.FixedSteps{60, time.Second, 3600}},
+			ladder.RetryAfter(60),
+			[]string{"HandlerTimeout 30ns, Retry[0] 60ns, Retry[2] 3.6µs"},
+		},
+		"a backoff":        {ladder.ConsumerConfig{Retry: ladder.ExponentialBackoff{Initial: 1, Max: 60}}, nil, []string{"Retry.Initial 1ns, Retry.Max 60ns"}},
+		"pointer to steps": {ladder.ConsumerConfig{Retry: &ladder.FixedSteps{least - 1}}, nil, []string{"Retry[0] 999.999µs"}},
+		"RetryAfter":       {ladder.ConsumerConfig{}, fmt.Errorf("locked: %w", ladder.RetryAfter(60)), []string{"RetryAfter 60ns"}},
+		"UnavailableFor":   {ladder.ConsumerConfig{}, ladder.UnavailableFor(errTest, 5), []string{"UnavailableFor 5ns"}},
+		"2 ns":             {ladder.ConsumerConfig{ShutdownTimeout: 2, LateAfter: 2}, nil, []string{"ShutdownTimeout 2ns, LateAfter 2ns"}},
+
+		"1 ns for none": {ladder.ConsumerConfig{ShutdownTimeout: 1, LateAfter: 1}, nil, nil},
+		"zero":          {ladder.ConsumerConfig{Retry: ladder.FixedSteps{0}}, ladder.RetryAfter(0), nil},
+		"negative":      {ladder.ConsumerConfig{LateAfter: -1}, ladder.RetryAfter(-1), nil},
+		"milliseconds":  {ladder.ConsumerConfig{HandlerTimeout: least}, ladder.RetryAfter(least), nil},
+		"jitter":        {ladder.ConsumerConfig{Retry: ladder.ExponentialBackoff{Initial: least, Jitter: 1}}, errTest, nil},
+	} {
+		laddertest.Run(t, small(t), func(t *testing.T, b *laddertest.Broker) {
+			var log unitLog
+			c.config.Connection = log.connection()
+			c.config.Queue = "work"
+			seen := map[string]bool{}
+			b.Consume(c.config, func(_ context.Context, d *ladder.Delivery) error {
+				if seen[d.MessageId] {
+					return nil
+				}
+				seen[d.MessageId] = true
+				return c.result
+			})
+			for i := range 20 {
+				b.Enqueue("work", amqp.Publishing{MessageId: fmt.Sprint(i)})
+			}
+			b.Drain()
+			assert.Len(t, seen, 20, name)
+			assert.Equal(t, c.want, log.warned(), name)
+		})
+	}
+}
+
+// A Mux chooses the last delay so that it ends an hour after the message was due.
+func TestDelayOfAMuxLacksNoUnit(t *testing.T) {
+	t.Parallel()
+	laddertest.Run(t, small(t), func(t *testing.T, b *laddertest.Broker) {
+		var log unitLog
+		b.Consume(ladder.ConsumerConfig{Connection: log.connection(), Queue: "work", Destinations: []string{"new"}}, ladder.Mux{}.Handle)
+		require.NoError(t, b.Publisher().Publish(t.Context(), "new", amqp.Publishing{}))
+		time.Sleep(time.Hour - time.Microsecond)
+		b.Drain()
+		assert.Contains(t, log.text.String(), "the Mux has no handler for a destination")
+		assert.Empty(t, log.warned())
+	})
+}
+
+func TestPublisherWarnsOnceOfMissingUnits(t *testing.T) {
+	t.Parallel()
+	single := func(delay time.Duration) func(context.Context, *ladder.Publisher) error {
+		return func(ctx context.Context, p *ladder.Publisher) error {
+			return p.PublishDelayed(ctx, "work", delay, amqp.Publishing{})
+		}
+	}
+	for name, c := range map[string]struct {
+		dialTimeout time.Duration
+		publish     func(context.Context, *ladder.Publisher) error
+		want        []string
+	}{
+		"a delay":        {0, single(300), []string{"delay 300ns"}},
+		"its connection": {10, single(300), []string{"Connection.DialTimeout 10ns"}},
+		"a batch": {0, func(ctx context.Context, p *ladder.Publisher) error {
+			return p.PublishBatch(ctx, []ladder.Message{{Destination: "work"}, {Destination: "work", Delay: 5}, {Destination: "work", Delay: 6}})
+		}, []string{"delay 5ns"}},
+
+		"no delay":      {0, single(0), nil},
+		"negative":      {0, single(-300), nil},
+		"a millisecond": {0, single(time.Millisecond), nil},
+		"an instant": {0, func(ctx context.Context, p *ladder.Publisher) error {
+			return p.PublishAt(ctx, "work", time.Now().Add(300), amqp.Publishing{})
+		}, nil},
+		"an instant in a batch": {0, func(ctx context.Context, p *ladder.Publisher) error {
+			return p.PublishBatch(ctx, []ladder.Message{{Destination: "work", At: time.Now().Add(300)}})
+		}, nil},
+	} {
+		laddertest.Run(t, small(t), func(t *testing.T, b *laddertest.Broker) {
+			var log unitLog
+			connection := log.connection()
+			connection.DialTimeout = c.dialTimeout
+			p := b.PublisherWith(ladder.PublisherConfig{Connection: connection})
+			for range 3 {
+				require.NoError(t, c.publish(t.Context(), p))
+			}
+			assert.Equal(t, c.want, log.warned(), name)
+		})
+	}
+}
