@@ -2,6 +2,7 @@ package sim_test
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -144,6 +145,46 @@ func TestMessageArrivesWhenDueOrWithinItsSlack(t *testing.T) {
 					assert.WithinRange(s.t, parked[len(parked)-1].arrived, due, due.Add(max(slack, time.Second-1)), "%v with a slack of %v", delay, slack)
 				})
 			}
+		}
+	})
+}
+
+// A goroutine that outlives its request has such a context.
+func TestEndedContextIsBlamed(t *testing.T) {
+	t.Parallel()
+	withPublishing(t, newVersion, ladder.Quorum, func(s *simulation, p *ladder.Publisher) {
+		canceled, cancel := context.WithCancel(s.t.Context())
+		cancel()
+		expired, cancel := context.WithTimeout(s.t.Context(), 0)
+		defer cancel()
+		for _, ctx := range []context.Context{canceled, expired} {
+			errs := []error{p.PublishDelayed(ctx, "mail", time.Minute, anyMessage), p.PublishAt(ctx, "mail", time.Now(), anyMessage)}
+			const moreThanInFlight = 2500
+			var batch *ladder.BatchError
+			require.ErrorAs(s.t, p.PublishBatch(ctx, slices.Repeat([]ladder.Message{{Destination: "mail"}}, moreThanInFlight)), &batch)
+			require.Len(s.t, batch.Failed, moreThanInFlight)
+			for _, err := range append(errs, batch.Failed[0].Err, batch.Failed[moreThanInFlight-1].Err) {
+				require.EqualError(s.t, err, "ladder: not sent, because the context had ended before the publish: "+ctx.Err().Error())
+				require.ErrorIs(s.t, err, ctx.Err())
+				require.ErrorIs(s.t, err, ladder.ErrNotConnected)
+				assert.True(s.t, ladder.SafeToRetry(err))
+			}
+			require.ErrorContains(s.t, p.Publish(ctx, "*", anyMessage), "invalid destination")
+		}
+	})
+}
+
+func TestLostConnectionIsBlamedIfTheContextEndsLater(t *testing.T) {
+	t.Parallel()
+	withPublishing(t, newVersion, ladder.Quorum, func(s *simulation, p *ladder.Publisher) {
+		s.broker.update(func() { s.broker.restart(time.Hour) })
+		synctest.Wait()
+		ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
+		defer cancel()
+		var batch *ladder.BatchError
+		require.ErrorAs(s.t, p.PublishBatch(ctx, slices.Repeat([]ladder.Message{{Destination: "mail"}}, 2500)), &batch)
+		for _, failed := range batch.Failed {
+			require.ErrorContains(s.t, failed.Err, "not connected")
 		}
 	})
 }
