@@ -14,8 +14,8 @@ import (
 // A queue's bindings outlive its consumers, so a consumer can get messages for a destination that
 // only an earlier or a later release of its service knows.
 
-// warnIfUnlisted warns of a binding that an earlier release may have left behind. Call it for a
-// message from one of the ladder's exchanges.
+// warnIfUnlisted warns of a binding that an earlier release has left behind, or that another kind
+// of consumer has made. Call it for a message from one of the ladder's exchanges.
 func (w *worker) warnIfUnlisted(d *Delivery, origin wire.Origin) {
 	if listed := w.config.Destinations; len(listed) == 0 || slices.Contains(listed, d.Destination) {
 		return
@@ -24,7 +24,8 @@ func (w *worker) warnIfUnlisted(d *Delivery, origin wire.Origin) {
 	hasOwnBinding := !isRetry && !origin.Routed && w.ladder.format.exactBindings
 	if hasOwnBinding && w.warnedDestinations.add(d.Destination) {
 		w.logger.Warn("ladder: queue gets messages for a destination that is not in Destinations; that is expected during a rollout "+
-			"or after `ladder bind`, but if the destination has moved or was removed, run `ladder unbind`",
+			"or after `ladder bind`; if another kind of consumer shares this queue, give each kind its own queue, because they take "+
+			"each other's messages; only if the destination has moved or was removed, run `ladder unbind`",
 			"queue", d.Queue, "destination", d.Destination, suggest.Key, w.hints.Command("unbind", d.Queue, d.Destination))
 	}
 }

@@ -109,7 +109,7 @@ func TestConsumerWarnsOnceOfADestinationThatItDoesNotList(t *testing.T) {
 			assert.Len(t, b.Failed("shop"), 8)
 			assert.Equal(t, want, strings.Count(log.String(), "unbind shop"))
 			if want > 0 {
-				assert.Regexp(t, "WARN.*rollout.*`ladder bind`.*destination=refund help=.ladder .*unbind shop refund", log.String())
+				assert.Regexp(t, "WARN.*rollout.*`ladder bind`.*own queue.*`ladder unbind`.*destination=refund help=.ladder .*unbind shop refund", log.String())
 			}
 		})
 	}
