@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
+	"unicode"
 	"unicode/utf8"
 )
 
@@ -102,10 +104,20 @@ func parse(words []string, zone *time.Location, prefixed bool) (Schedule, error)
 			`an interval such as "@every 5m", or 5 fields`)
 	}
 	s, err := parseFields(words)
+	if err != nil && isProse(words) {
+		return s, fmt.Errorf(`%w; a schedule can't be written in words, but it can be an interval such as "@every 5m"`, err)
+	}
 	if err != nil {
 		return s, withDialectHint(words, err)
 	}
 	return s, s.checkAmbiguity(words, prefixed)
+}
+
+// isProse reports whether an expression seems to be written in words, as in "every 5 minutes". The
+// first two fields of a cron expression have no letters.
+func isProse(words []string) bool {
+	hasLetter := func(word string) bool { return strings.ContainsFunc(word, unicode.IsLetter) }
+	return slices.ContainsFunc(words[:min(len(words), 2)], hasLetter) && !slices.Contains(words, "*")
 }
 
 // parseFields parses five fields, or six that begin with a field for seconds.

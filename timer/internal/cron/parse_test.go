@@ -65,6 +65,7 @@ func TestParseReadsEachSpelling(t *testing.T) {
 
 const (
 	fiveFields  = "must have 5 fields (minute, hour, day of month, month, weekday), or 6 with the second first"
+	inWords     = `; a schedule can't be written in words, but it can be an interval such as "@every 5m"`
 	orName      = ", or an English name in full or in three letters, such as "
 	characters  = "; a field has only digits, letters and the characters * , - / ? #"
 	writeNames  = " in robfig/cron; write the names that you mean"
@@ -90,6 +91,13 @@ var mistakes = []struct{ expression, rule string }{
 	{"* * * *", fiveFields + ", not 4"},
 	{"0 0 * * * backup --all", fiveFields + ", not 7; a schedule has no user, command or comment"},
 	{"0 0 * * * backup", `weekday "backup": must be from 0 to 7` + orName + "MON (6 fields begin with a second here, and a schedule has no command)"},
+	{"every 5 minutes", fiveFields + ", not 3" + inWords},
+	{"5m", fiveFields + ", not 1" + inWords},
+	{"Daily", fiveFields + ", not 1" + inWords},
+	{"TZ=UTC every day at 9 am", `minute "every": must be from 0 to 59` + inWords},
+	{"0 9am 1 JAN ?", `hour "9am": must be from 0 to 23` + inWords},
+	{"10 minutes after each full hour on weekdays", fiveFields + ", not 8" + inWords},
+	{"rate(5 minutes)", fiveFields + ", not 2" + inWords},
 	{"@reboot", "@reboot is not supported, because a schedule must name times"},
 	{"@daily 09:00", "must have nothing after @daily; for another time of day, write 5 fields"},
 	{"@often", `must be @yearly, @annually, @monthly, @weekly, @daily, @midnight, @hourly, an interval such as "@every 5m", or 5 fields`},
