@@ -119,3 +119,22 @@ func TestRecover(t *testing.T) {
 	require.NoError(t, call(func(context.Context, *ladder.Delivery) error { return nil }))
 	require.ErrorIs(t, call(func(context.Context, *ladder.Delivery) error { return errTest }), errTest)
 }
+
+// .NET programs write a byte order mark unless they ask for none.
+func TestJSONWithAByteOrderMark(t *testing.T) {
+	t.Parallel()
+	var got order
+	handle := ladder.JSON(func(_ context.Context, o order, _ *ladder.Delivery) error {
+		got = o
+		return nil
+	})
+	decode := func(body string) error {
+		return handle(t.Context(), &ladder.Delivery{Delivery: amqp.Delivery{Body: []byte(body)}})
+	}
+	require.NoError(t, decode("\ufeff"+`{"number": 7}`))
+	assert.Equal(t, order{Number: 7}, got)
+	require.ErrorContains(t, decode("\ufeffnull"), "it is null")
+	for _, utf16 := range []string{"\xff\xfe{\x00}\x00", "\xfe\xff\x00{\x00}"} {
+		require.ErrorContains(t, decode(utf16), "it is UTF-16, but JSON must be UTF-8")
+	}
+}

@@ -41,3 +41,21 @@ func TestCompressedBodies(t *testing.T) {
 	require.NoError(t, err)
 	assert.JSONEq(t, `{"to": "corrected"}`, string(body))
 }
+
+func TestBodyWithAByteOrderMarkCanBeCorrected(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 1, func(_ int, m *amqp.Publishing) {
+		m.ContentType = "application/json"
+		m.Body = []byte("\ufeff" + `{"to": "nobody"}`)
+	})
+	_, text := s.ask(http.MethodGet, "messages?queue=mailer.failed", nil)
+	assert.NotContains(t, text, "\ufeff")
+	path := "message?queue=mailer.failed&id=" + found(text, `name="id" value="([^"]+)"`)[0]
+	_, text = s.ask(http.MethodGet, path, nil)
+	assert.Regexp(t, `<textarea [^>]*>\n\{`, text)
+
+	_, text = s.ask(http.MethodPost, path, url.Values{"body": {`{"to": "corrected"}`}})
+	require.Contains(t, text, "was corrected")
+	s.arrives(`{"to": "corrected"}`)
+}

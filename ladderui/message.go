@@ -213,6 +213,7 @@ func (p *messagePage) setMessage(m *message) {
 	p.Message = m
 	p.Body = m.preview(maxEditableBytes)
 	body, _ := m.decodeBody()
+	body = content.TrimBOM(body)
 	shown, _ := content.Text(m.ContentType, m.Encoding, m.body) // a UTF-16 body is converted for display, and so cannot be edited
 	mayCorrect := p.Queue.MayChange && p.Queue.ParkingLadder == nil
 	p.Editable = mayCorrect && isEditable(body, shown)

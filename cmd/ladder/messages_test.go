@@ -88,3 +88,12 @@ func TestDropListsEachMessageUnlessOnATerminal(t *testing.T) {
 	assert.Equal(t, 6, strings.Count(out, "dropped a message"))
 	assert.Contains(t, out, "lines_omitted=44")
 }
+
+func TestByteOrderMarkIsNotShown(t *testing.T) {
+	t.Parallel()
+	const body = "\ufeff" + `{"customer":7}`
+	do := withListed(t, amqp.Publishing{MessageId: "m0", Body: []byte(body)})
+	assert.Contains(t, do("failed", "list", "mailer").out, `"{\"customer\":7}"`)
+	assert.Contains(t, do("failed", "show", "mailer", "m0").out, "\n  {\n    \"customer\": 7\n")
+	assert.Equal(t, bodyJSON{Text: `{"customer":7}`, Body: []byte(body)}, newBodyJSON("", "", []byte(body)), "JSON still has each byte")
+}

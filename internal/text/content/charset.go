@@ -14,16 +14,25 @@ import (
 // IsText reports whether a body is text in UTF-8.
 func IsText(body []byte) bool { return utf8.Valid(body) && bytes.IndexByte(body, 0) < 0 }
 
-// Text prepares a body for display. It calls [Decode], and then converts UTF-16 to UTF-8.
+// Text prepares a body for display. It calls [Decode], converts UTF-16 to UTF-8, and drops a byte
+// order mark.
 func Text(contentType, encoding string, body []byte) ([]byte, error) {
 	body, err := Decode(encoding, body)
 	if err != nil {
 		return body, err
 	}
 	if text, err := toUTF8(contentType, encoding, body); err == nil {
-		return text, nil
+		return TrimBOM(text), nil
 	}
 	return body, nil
+}
+
+// TrimBOM returns a text in UTF-8 without its byte order mark. It leaves other bodies unchanged.
+func TrimBOM(body []byte) []byte {
+	if text, found := bytes.CutPrefix(body, []byte("\ufeff")); found && IsText(text) {
+		return text
+	}
+	return body
 }
 
 // charsetOf returns the charset parameter of a content type, even if the type is malformed.
