@@ -41,11 +41,13 @@ type confirmPage struct {
 	Fingerprint fingerprint
 	// Unroutable counts the messages whose target (a destination or queue) does not exist.
 	// MissingTargets lists the first few such targets, and Targets lists the existing ones.
-	// Suggestion is the existing target that was probably meant, or "".
+	// Suggestion is the existing target that was probably meant, or "". QueueHint says that the
+	// only missing destination is the name of a queue.
 	Unroutable     int
 	MissingTargets []string
 	Targets        []string
 	Suggestion     string
+	QueueHint      string
 	// The form's fields, as the user typed them.
 	To, Rate, Note string
 
@@ -162,6 +164,9 @@ func (p *confirmPage) add(m message, t *replayTargets) {
 // target only if all messages have the same missing target.
 func (p *confirmPage) suggestTargets(t *replayTargets) {
 	p.Targets = t.names()
+	if len(p.MissingTargets) == 1 && t.source.ParkingLadder != nil {
+		p.QueueHint = overview.QueueHint(p.MissingTargets[0], t.report)
+	}
 	if len(p.MissingTargets) == 1 && p.Unroutable >= p.Messages {
 		p.Suggestion = suggest.ClosestName(p.MissingTargets[0], p.Targets)
 	}

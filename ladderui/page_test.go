@@ -95,6 +95,17 @@ func TestWaitingMessagesAndFindings(t *testing.T) {
 	s.arrives("a")
 }
 
+func TestQueueAsDestination(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.publish(queue, "first")
+	s.until(func(r *ops.Report) bool { return *r.Parking.Ready == 1 })
+	for _, path := range []string{"", "confirm?do=replay&queue=" + s.operator.Ladder().ParkingQueue()} {
+		_, text := s.ask(http.MethodGet, path, nil)
+		require.Contains(t, text, "That is a queue, not a destination. It is bound to email.welcome.", path)
+	}
+}
+
 func TestMisspeltDestination(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)

@@ -96,6 +96,14 @@ func TestStatusNamesTheBusyKeyOfAConsumer(t *testing.T) {
 	s.awaitOutput("status", "hooks has 1 busy key", `"acme" (`)
 }
 
+func TestStatusSaysThatADestinationIsAQueue(t *testing.T) {
+	t.Parallel()
+	s := newJournalFixture(t, "--queue-type=quorum")
+	s.do("declare --consumer mailer=reminder,welcome")
+	s.do("publish mailer 0s --body x")
+	s.awaitOutput("status", "The largest group is for mailer. That is a queue, not a destination. It is bound to reminder, welcome.")
+}
+
 func TestStatusSaysWhoFailsAndWhy(t *testing.T) {
 	t.Parallel()
 	s, now := newJournalFixture(t, "--queue-type=quorum"), time.Now()

@@ -1,6 +1,8 @@
 package overview
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -21,10 +23,43 @@ func BindingHint(label string, report *ops.Report) string {
 	case IsBound(label, report):
 		return "A queue is bound to it now."
 	}
+	if hint := QueueHint(label, report); hint != "" {
+		return hint
+	}
 	if name := suggest.ClosestName(label, BoundDestinations(report)); name != "" {
 		return "No queue is bound to it. Did you mean " + name + "?"
 	}
 	return "No queue is bound to it."
+}
+
+// QueueHint explains an unbound destination that is the name of a queue, by listing the
+// destinations of that queue. It returns "" if the report has no such queue.
+func QueueHint(name string, report *ops.Report) string {
+	isQueue := slices.ContainsFunc(report.Queues, func(q ops.ConsumerQueue) bool { return q.Queue == name })
+	var destinations []string
+	for _, d := range report.Destinations {
+		if d.ToExchange || d.Target != name {
+			continue
+		}
+		isQueue = true
+		if !entry.IsRetry(d.Destination) {
+			destinations = append(destinations, cmp.Or(d.Destination, d.Key))
+		}
+	}
+	if !isQueue || name == "" {
+		return ""
+	}
+	if len(destinations) == 0 {
+		return "That is a queue, which is bound to no destination. Add the name to the Destinations of its consumer."
+	}
+	slices.Sort(destinations)
+	destinations = slices.Compact(destinations)
+	const maxListed = 5
+	list := strings.Join(destinations[:min(len(destinations), maxListed)], ", ")
+	if len(destinations) > maxListed {
+		list += fmt.Sprintf(" and %d more", len(destinations)-maxListed)
+	}
+	return "That is a queue, not a destination. It is bound to " + list + "."
 }
 
 // IsBound reports whether a message for the destination would reach a queue.

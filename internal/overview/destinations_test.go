@@ -28,3 +28,38 @@ func TestBindingHint(t *testing.T) {
 	}
 	assert.True(t, IsBound("anything", &ops.Report{}), "without the management API")
 }
+
+func TestBindingHintForTheNameOfAQueue(t *testing.T) {
+	t.Parallel()
+	report := &ops.Report{
+		Levels: make([]ops.Level, 2),
+		Queues: []ops.ConsumerQueue{{Queue: "idle"}},
+		Destinations: []ops.Destination{
+			{Key: "#.audit.#", Target: "auditor"},
+			{Key: "*.*.events.in", Destination: "events.in", Target: "hub", ToExchange: true},
+		},
+	}
+	for queue, destinations := range map[string][]string{
+		"mailer":  {"mail", "ladder-retry.mailer"},
+		"shop":    {"order.paid", "order.cancelled", "order.paid"},
+		"many":    {"g", "f", "e", "d", "c", "b", "a"},
+		"billing": {"billing", "refund"},
+		"topics":  {"ladder-retry.topics"},
+	} {
+		for _, name := range destinations {
+			report.Destinations = append(report.Destinations, ops.Destination{Key: "*.*." + name, Destination: name, Target: queue})
+		}
+	}
+	for label, want := range map[string]string{
+		"mailer":  "That is a queue, not a destination. It is bound to mail.",
+		"shop":    "That is a queue, not a destination. It is bound to order.cancelled, order.paid.",
+		"many":    "That is a queue, not a destination. It is bound to a, b, c, d, e and 2 more.",
+		"auditor": "That is a queue, not a destination. It is bound to #.audit.#.",
+		"topics":  "That is a queue, which is bound to no destination. Add the name to the Destinations of its consumer.",
+		"idle":    "That is a queue, which is bound to no destination. Add the name to the Destinations of its consumer.",
+		"billing": "A queue is bound to it now.",
+		"hub":     "No queue is bound to it.",
+	} {
+		assert.Equal(t, want, BindingHint(label, report))
+	}
+}
