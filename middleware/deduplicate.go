@@ -52,6 +52,13 @@ const (
 // according to the [Claimer]. The idempotency key is "<queue>/<MessageId>", so a message that goes
 // to several queues is handled once in each. Messages without a MessageId are always handled.
 //
+// Different messages in a queue need different IDs, or only the first is handled. If your
+// publishers choose the MessageId, let them join the destination and an ID from the body, as in
+// "order.paid:17". With the order's number alone, the order's cancellation would be skipped as a
+// duplicate of its payment. If one destination can carry several messages about an order, use an ID
+// of the event in place of that number. If a publisher changes how it builds its IDs, a message
+// that it publishes again is not recognized as a duplicate.
+//
 // A duplicate is acknowledged. If another handler is processing the message, or Claim fails, the
 // message is tried again after ten seconds, or after the ladder's longest delay if that is shorter.
 // This retry does not count as an attempt. If the handler panics or returns an error, the claim is

@@ -11,14 +11,15 @@ import (
 	"github.com/rabbitladder/ladder/middleware"
 )
 
-// A message that is delivered twice is handled once. In production the Claimer uses a database.
+// A message that is delivered twice is handled once. Each ID includes the destination, so that two
+// events of one order differ. In production the Claimer uses a database.
 func ExampleDeduplicate() {
 	var claimer laddertest.Claimer
 	handler := middleware.Deduplicate(&claimer, nil)(func(_ context.Context, d *ladder.Delivery) error {
 		fmt.Println("handled", d.MessageId)
 		return nil
 	})
-	for _, id := range []string{"a", "b", "a"} {
+	for _, id := range []string{"order.paid:17", "order.cancelled:17", "order.paid:17"} {
 		message := &ladder.Delivery{Delivery: amqp.Delivery{MessageId: id}, Queue: "mailer"}
 		if err := handler(context.Background(), message); err != nil {
 			panic(err)
@@ -26,7 +27,7 @@ func ExampleDeduplicate() {
 	}
 	fmt.Println(claimer.Completed())
 	// Output:
-	// handled a
-	// handled b
-	// [mailer/a mailer/b]
+	// handled order.paid:17
+	// handled order.cancelled:17
+	// [mailer/order.cancelled:17 mailer/order.paid:17]
 }

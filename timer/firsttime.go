@@ -30,13 +30,18 @@ SELECT EXISTS (SELECT FROM first), pg_current_xact_id()::text = $3::text`
 // rolled back, the next attempt counts as the first again. Without a transaction, FirstTime records
 // nothing and returns [ErrNoTransaction].
 //
-// The record includes the queue's name, because several queues can get the same message. As the id,
-// pass the Delivery's MessageId. If the message has none, take an id from the body, such as an
-// order's number. The id must be the same at each delivery. Relays delete the record after 30 days.
-// Without a running [Relay], the records stay forever.
+// As the id, pass the Delivery's MessageId. The id must be the same at each delivery, and different
+// for each message in the queue. If the message has no MessageId, join its destination and an id
+// from its body, as in "order.paid:17". With the order's number alone, the order's cancellation
+// would be skipped as a duplicate of its payment. If one destination can carry several messages
+// about an order, use an id of the event in place of that number. A program that changes how it
+// builds its ids no longer recognizes the messages that it has handled.
+//
+// The record includes the queue's name, because several queues can get the same message. Relays
+// delete the record after 30 days. Without a running [Relay], the records stay forever.
 func (t *Timers) FirstTime(ctx context.Context, tx DB, queue, id string) (bool, error) {
 	if id == "" {
-		return false, fmt.Errorf("%w: a message in queue %q has no MessageId: pass FirstTime an id from its body, such as an order's number", ladder.ErrInvalidMessage, queue)
+		return false, fmt.Errorf("%w: a message in queue %q has no MessageId: pass FirstTime an id from its body, joined with its destination, such as \"order.paid:17\"", ladder.ErrInvalidMessage, queue)
 	}
 	if !isText(id) || !isText(queue) {
 		return false, fmt.Errorf("%w: MessageId %q in queue %q: both must be %s", ladder.ErrInvalidMessage, id, queue, textRule)

@@ -10,7 +10,19 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/timer"
 )
+
+// With an order's number alone as the id, its cancellation would be a duplicate of its payment.
+func TestTheSuggestedIdIncludesTheDestination(t *testing.T) {
+	t.Parallel()
+	timers, err := timer.New(timer.Config{})
+	require.NoError(t, err)
+	_, err = timers.FirstTime(t.Context(), nil, "orders", "")
+	require.ErrorIs(t, err, ladder.ErrInvalidMessage)
+	require.ErrorContains(t, err, "destination")
+	require.ErrorContains(t, err, `"order.paid:17"`)
+}
 
 // An id that only the retries had would let a duplicate take effect a second time.
 func TestEachAttemptWithoutAMessageIdIsRefused(t *testing.T) {

@@ -21,7 +21,7 @@ func shipAndAsk(publisher *ladder.Publisher, ship ladder.Handler) ladder.Handler
 		if err := ship(ctx, d); err != nil {
 			return err
 		}
-		review := amqp.Publishing{MessageId: "review:" + string(d.Body), Body: d.Body}
+		review := amqp.Publishing{MessageId: "order.review:" + string(d.Body), Body: d.Body}
 		return publisher.PublishDelayed(ctx, "order.review", 7*24*time.Hour, review)
 	}
 }
@@ -46,6 +46,6 @@ func TestFollowUpsOfADuplicateHaveOneIdentifier(t *testing.T) {
 		b.Advance(6 * 24 * time.Hour)
 		assert.Empty(t, reviews)
 		b.Drain()
-		assert.Equal(t, []string{"review:17", "review:17"}, reviews)
+		assert.Equal(t, []string{"order.review:17", "order.review:17"}, reviews)
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
@@ -60,4 +61,14 @@ func number(t *testing.T, pool *pgxpool.Pool, query string) int {
 	var n int
 	require.NoError(t, pool.QueryRow(t.Context(), query).Scan(&n))
 	return n
+}
+
+// column returns the result of a query for one column of text.
+func column(t *testing.T, pool *pgxpool.Pool, query string) []string {
+	t.Helper()
+	rows, err := pool.Query(t.Context(), query)
+	require.NoError(t, err)
+	values, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	require.NoError(t, err)
+	return values
 }

@@ -44,7 +44,7 @@ func TestHandlerWithATransactionNeedsNoDatabase(t *testing.T) {
 		}
 		b.Consume(ladder.ConsumerConfig{Queue: "points"}, s.handle)
 		b.LoseAcks(1)
-		b.Enqueue("points", amqp.Publishing{MessageId: "order-17", Body: []byte("ann")})
+		b.Enqueue("points", amqp.Publishing{MessageId: "order.paid:17", Body: []byte("ann")})
 		b.Drain() // the message is delivered twice, and added is 1
 		assert.Equal(t, 1, added)
 	})
