@@ -2,6 +2,8 @@ package cookbook
 
 import (
 	"context"
+	"crypto/rand"
+	"errors"
 	"testing"
 	"time"
 
@@ -11,6 +13,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/laddertest"
+	"github.com/rabbitladder/ladder/middleware"
 )
 
 // docs: begin
@@ -48,4 +51,46 @@ func TestFollowUpsOfADuplicateHaveOneIdentifier(t *testing.T) {
 		b.Drain()
 		assert.Equal(t, []string{"order.review:17", "order.review:17"}, reviews)
 	})
+}
+
+// The original is handled twice. Each call sends a copy to the queue that got the original.
+func TestACopyForTheSameQueueIsHandledOnce(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		id      func(original string) string
+		reviews int
+	}{
+		"derived":   {id: func(original string) string { return "review:" + original }, reviews: 1},
+		"unchanged": {id: func(original string) string { return original }, reviews: 0},
+		"random":    {id: func(string) string { return rand.Text() }, reviews: 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l, err := ladder.New(ladder.Config{})
+			require.NoError(t, err)
+			laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
+				t.Helper()
+				calls, reviews := 0, 0
+				handlers := ladder.Mux{
+					"order.paid": func(ctx context.Context, d *ladder.Delivery) error {
+						review := d.Publishing()
+						review.MessageId = c.id(d.MessageId)
+						err := b.Publisher().PublishDelayed(ctx, "order.review", time.Hour, review)
+						calls++
+						if calls == 1 {
+							return errors.New("the handler fails after it has published")
+						}
+						return err
+					},
+					"order.review": func(context.Context, *ladder.Delivery) error { reviews++; return nil },
+				}
+				config := ladder.ConsumerConfig{Queue: "orders", Destinations: handlers.Destinations()}
+				b.Consume(config, middleware.Deduplicate(new(laddertest.Claimer), nil)(handlers.Handle))
+				require.NoError(t, b.Publisher().Publish(t.Context(), "order.paid", amqp.Publishing{}))
+				b.Drain()
+				assert.Equal(t, 2, calls)
+				assert.Equal(t, c.reviews, reviews)
+			})
+		})
+	}
 }
