@@ -50,7 +50,8 @@ const (
 
 // Deduplicate returns a middleware that skips messages which the handler has already handled,
 // according to the [Claimer]. The idempotency key is "<queue>/<MessageId>", so a message that goes
-// to several queues is handled once in each. Messages without a MessageId are always handled.
+// to several queues is handled once in each. That includes the old and the new queue while you
+// rename a queue. Messages without a MessageId are always handled.
 //
 // Different messages in a queue need different IDs, or only the first is handled. If your
 // publishers choose the MessageId, let them join the destination and an ID from the body, as in

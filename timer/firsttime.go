@@ -37,8 +37,9 @@ SELECT EXISTS (SELECT FROM first), pg_current_xact_id()::text = $3::text`
 // about an order, use an id of the event in place of that number. A program that changes how it
 // builds its ids no longer recognizes the messages that it has handled.
 //
-// The record includes the queue's name, because several queues can get the same message. Relays
-// delete the record after 30 days. Without a running [Relay], the records stay forever.
+// The record includes the queue's name, because several queues can get the same message. If you
+// rename a queue, keep passing the old name, or the new queue repeats the effects of the old one.
+// Relays delete the record after 30 days. Without a running [Relay], the records stay forever.
 func (t *Timers) FirstTime(ctx context.Context, tx DB, queue, id string) (bool, error) {
 	if id == "" {
 		return false, fmt.Errorf("%w: a message in queue %q has no MessageId: pass FirstTime an id from its body, joined with its destination, such as \"order.paid:17\"", ladder.ErrInvalidMessage, queue)
