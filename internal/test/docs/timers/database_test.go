@@ -3,6 +3,7 @@ package timers
 import (
 	"context"
 	"os"
+	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
@@ -22,10 +23,10 @@ import (
 
 var tables = []string{"timers", "outbox", "recurring", "handled"}
 
-// recipe returns the indented blocks under a heading of a document.
-func recipe(t *testing.T, file, heading string) []string {
+// recipe returns the indented blocks under a heading of the reference.
+func recipe(t *testing.T, heading string) []string {
 	t.Helper()
-	document, err := os.ReadFile("../../../../docs/" + file)
+	document, err := os.ReadFile("../../../../docs/reference/timers.md")
 	require.NoError(t, err)
 	_, section, found := strings.Cut(string(document), "# "+heading+"\n")
 	require.True(t, found, heading)
@@ -121,11 +122,11 @@ func TestARenamedSchemaKeepsEverything(t *testing.T) {
 	owner := connect(t, url)
 	fill(t, owner)
 	execute(t, owner, `CREATE ROLE shop`)
-	execute(t, owner, recipe(t, "reference/timers.md", "Permissions")[0])
+	execute(t, owner, recipe(t, "Permissions")[0])
 	const relations = `SELECT oid || relname FROM pg_class WHERE relnamespace::regnamespace::text IN ('ladder', 'shop')`
 	before := column(t, owner, relations)
 
-	execute(t, owner, recipe(t, "reference/timers.md", "Change the schema")[0])
+	execute(t, owner, recipe(t, "Change the schema")[0])
 
 	timers := migrate(t, owner, "shop")
 	execute(t, owner, timers.Migration())
@@ -146,7 +147,7 @@ func TestRowsMoveToASchemaThatExists(t *testing.T) {
 	require.NoError(t, err)
 	timers := migrate(t, pool, "shop")
 	schedule(t, pool, timers, "due", 0)
-	blocks := recipe(t, "reference/timers.md", "Change the schema")
+	blocks := recipe(t, "Change the schema")
 	_, err = pool.Exec(t.Context(), blocks[0])
 	require.ErrorContains(t, err, "already exists")
 
@@ -160,4 +161,52 @@ func TestRowsMoveToASchemaThatExists(t *testing.T) {
 
 	assert.Equal(t, []string{"other"}, column(t, pool, `SELECT destination FROM ladder.timers`))
 	checkFilled(t, pool, timers)
+}
+
+// checkEmptied checks that a copy has none of the rows of fill, and that a program works with it.
+func checkEmptied(t *testing.T, pool *pgxpool.Pool) {
+	t.Helper()
+	for _, table := range tables {
+		assert.Zero(t, number(t, pool, `SELECT count(*) FROM ladder.`+table), table)
+	}
+	timers := migrate(t, pool, "")
+	sent := startRelay(t, pool, timers)
+	schedule(t, pool, timers, "new", 0)
+	assert.Equal(t, []string{"new"}, receive(t, sent, 1))
+	assert.Empty(t, sent)
+}
+
+func TestADumpedCopySendsNothing(t *testing.T) {
+	t.Parallel()
+	url := postgrestest.Private(t).URL()
+	if _, err := exec.LookPath("pg_dump"); err != nil {
+		t.Skip(err)
+	}
+	production := connect(t, url)
+	fill(t, production)
+	execute(t, production, `CREATE TABLE orders AS SELECT 17 AS number`)
+	execute(t, production, `CREATE DATABASE staging`)
+	copyURL := strings.Replace(url, "/postgres?", "/staging?", 1)
+
+	placeholders := strings.NewReplacer("PRODUCTION_URL", "'"+url+"'", "COPY_URL", "'"+copyURL+"'")
+	script := placeholders.Replace(recipe(t, "Copy a database")[0])
+	shell := exec.CommandContext(t.Context(), "sh", "-ec", script)
+	shell.Dir = t.TempDir()
+	out, err := shell.CombinedOutput()
+	if strings.Contains(string(out), "server version mismatch") {
+		t.Skip("pg_dump is older than the server")
+	}
+	require.NoError(t, err, "%s", out)
+
+	staging := connect(t, copyURL)
+	assert.Equal(t, 17, number(t, staging, `SELECT number FROM orders`))
+	checkEmptied(t, staging)
+}
+
+func TestAnEmptiedSnapshotSendsNothing(t *testing.T) {
+	t.Parallel()
+	snapshot := connect(t, postgrestest.Private(t).URL())
+	fill(t, snapshot)
+	execute(t, snapshot, recipe(t, "Copy a database")[1])
+	checkEmptied(t, snapshot)
 }
