@@ -45,6 +45,9 @@ SELECT count(*), 0 FROM moved`
 // Cancel deletes a timer. If db is a transaction, the deletion takes effect on commit. The verdict
 // is [Cancelled], [TooLate] or [Absent].
 //
+// Cancel does not end a schedule from [Timers.Repeat]: the verdict is [Absent], and the runs go on.
+// Use [Timers.EndRepeat] for a schedule.
+//
 // After [TooLate] or [Absent], the message may still be on its way to the handler. So a handler
 // should check whether the timer's reason still holds, for example whether the order is still
 // unpaid.
@@ -192,6 +195,9 @@ SELECT (SELECT count(*) FROM moved), coalesce(delay, 0) FROM longest`
 //
 // An unsendable timer is deleted too. It counts as TooLate if an earlier attempt may have delivered
 // the message.
+//
+// CancelAll ends no schedules. Use [Timers.EndRepeat] for one schedule, or [Timers.SyncSchedules]
+// with an empty list for those with a prefix in all destinations.
 func (t *Timers) CancelAll(ctx context.Context, db DB, destination, prefix string) (Changes, error) {
 	if err := checkSelection(destination, prefix); err != nil {
 		return Changes{}, err

@@ -8,6 +8,7 @@
 //   - [Timers.Schedule] stores a [Timer], through a pool or in your transaction.
 //   - [Timers.Cancel] and [Timers.Move] change a timer by its key.
 //   - [Timers.Repeat] stores a [Recurring] schedule, with a cron expression and a time zone.
+//     The schedule runs until you call [Timers.EndRepeat].
 //   - [Timers.NewRelay] returns a [Relay], which publishes the due messages. Nothing is sent unless
 //     a program calls [Relay.Run].
 //

@@ -25,6 +25,12 @@ func startBilling(ctx context.Context, timers *timer.Timers, db timer.DB, custom
 	return err
 }
 
+// endBilling ends the schedule. db can be the transaction that ends the subscription.
+func endBilling(ctx context.Context, timers *timer.Timers, db timer.DB, customer string) error {
+	_, err := timers.EndRepeat(ctx, db, "invoice", customer)
+	return err
+}
+
 // invoice charges in advance for each month in a run's span.
 func invoice(charge func(ctx context.Context, customer string, month time.Time) error) ladder.Handler {
 	return func(ctx context.Context, d *ladder.Delivery) error {
@@ -67,9 +73,7 @@ func TestMissedMonthsAreCharged(t *testing.T) {
 		b.Advance(until15th(time.February))
 		time.Sleep(until15th(time.May)) // an outage
 		b.Advance(until15th(time.June))
-		ended, err := timers.EndRepeat(t.Context(), nil, "invoice", "ann")
-		require.NoError(t, err)
-		assert.True(t, ended)
+		require.NoError(t, endBilling(t.Context(), timers, nil, "ann"))
 		b.Enqueue("invoices", amqp.Publishing{Body: []byte("no run")})
 		b.Advance(until15th(time.August))
 
@@ -77,4 +81,24 @@ func TestMissedMonthsAreCharged(t *testing.T) {
 		assert.Equal(t, []string{"ann Feb 1", "ann Mar 1", "ann Mar 1", "ann Apr 1", "ann May 1", "ann Jun 1"}, calls)
 		assert.Len(t, b.Failed("invoices"), 1)
 	})
+}
+
+func TestOnlyEndRepeatEndsTheBilling(t *testing.T) {
+	t.Parallel()
+	pool, timers := database(t, "")
+	for _, customer := range []string{"shop-1", "shop-10"} {
+		require.NoError(t, startBilling(t.Context(), timers, pool, customer))
+	}
+	const billed = `SELECT key FROM recurring ORDER BY key`
+
+	verdict, err := timers.Cancel(t.Context(), pool, "invoice", "shop-1")
+	require.NoError(t, err)
+	assert.Equal(t, timer.Absent, verdict)
+	changes, err := timers.CancelAll(t.Context(), pool, "invoice", "shop-")
+	require.NoError(t, err)
+	assert.Zero(t, changes)
+	assert.Equal(t, []string{"shop-1", "shop-10"}, column(t, pool, billed))
+
+	require.NoError(t, endBilling(t.Context(), timers, pool, "shop-1"))
+	assert.Equal(t, []string{"shop-10"}, column(t, pool, billed))
 }
