@@ -329,11 +329,12 @@ type Synced struct {
 // schedules whose keys begin with prefix, as [Timers.EndRepeat] does. So an empty list deletes all
 // schedules with the prefix. The changes are atomic.
 //
-// The prefix is literal text, so end it with a separator: "job" also selects "jobless". The prefix
-// must not be empty, and each key must begin with it. A key must not occur twice with the same
-// destination. The errors for these rules wrap [ErrInvalidKey]. If a schedule is invalid, nothing
-// is sent to the database, and the error names the schedule's index and key. The limits are those
-// of [Timers.ScheduleMany]: [MaxBatch] schedules and 64 MiB.
+// The prefix is literal text, so end it with a separator: "tenant-1" also deletes the schedules of
+// "tenant-10", but "tenant-1:" does not. The prefix must not be empty, and each key must begin with
+// it. A key must not occur twice with the same destination. The errors for these rules wrap
+// [ErrInvalidKey]. If a schedule is invalid, nothing is sent to the database, and the error names
+// the schedule's index and key. The limits are those of [Timers.ScheduleMany]: [MaxBatch] schedules
+// and 64 MiB.
 //
 // Each replica of a program can call SyncSchedules at each start. Calls with the same prefix wait
 // for each other, and cannot deadlock. The last call wins, even if it comes from an outdated
