@@ -56,6 +56,9 @@
 // messages that have no delay or were never sent. It is also -1 for messages that wait in a holding
 // queue (RabbitMQ 4.4) instead of the levels. Only these messages have ladder.held=true.
 //
+// The timers' gauges overdue, unsendable and paused show the highest report of the last 25 seconds,
+// so that a healthy relay hides no sick one. ladder.timers.pending shows the latest report.
+//
 // The error.type of a publish or a timer is "unknown" (the broker may have the message), "invalid",
 // "missing" (an exchange or queue), "refused" (access), "unroutable", "nacked", "blocked",
 // "not_connected", "closed", "timeout" or "other". The error.type of a handler is "panic",
