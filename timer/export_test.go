@@ -35,7 +35,7 @@ func LastAttempt(err error) int32 { return maxAttemptsFor(err) }
 
 // PruneHandled prunes once, as a relay does, and returns how long the relay would then wait.
 func PruneHandled(ctx context.Context, t *Timers, pool *pgxpool.Pool) (time.Duration, error) {
-	return (&Relay{timers: t, pool: &relayPool{pool, pool}}).pruneHandled(ctx)
+	return (&Relay{timers: t, pool: withoutReserve(pool)}).pruneHandled(ctx)
 }
 
 // ClaimRetriesSQL returns the statements with which a relay claims from the outbox table.
@@ -52,7 +52,7 @@ func NewPunctualBudget() (take func(int64) func(int64), wait func(context.Contex
 func RecordGroups(ctx context.Context, t *Timers, pool *pgxpool.Pool, config RelayConfig, rows []Scheduled, groups ...[]error) {
 	relay := &Relay{
 		timers:   t,
-		pool:     &relayPool{pool, pool},
+		pool:     withoutReserve(pool),
 		logger:   cmp.Or(config.Logger, slog.New(slog.DiscardHandler)),
 		observer: cmp.Or[Observer](config.Observer, NopObserver{}),
 	}
@@ -77,7 +77,7 @@ func RecordGroups(ctx context.Context, t *Timers, pool *pgxpool.Pool, config Rel
 func RenewLeases(ctx context.Context, t *Timers, pool *pgxpool.Pool, rows []Scheduled) {
 	relay := &Relay{
 		timers: t,
-		pool:   &relayPool{pool, pool},
+		pool:   withoutReserve(pool),
 		logger: slog.Default(),
 	}
 	d := &dispatcher{Relay: relay}
@@ -93,8 +93,18 @@ func RenewLeases(ctx context.Context, t *Timers, pool *pgxpool.Pool, rows []Sche
 func ResendAll(ctx context.Context, t *Timers, pool *pgxpool.Pool) {
 	relay := &Relay{
 		timers: t,
-		pool:   &relayPool{pool, pool},
+		pool:   withoutReserve(pool),
 		logger: slog.Default(),
 	}
 	relay.resendAll(ctx)
+}
+
+// withoutReserve returns a relayPool whose reserve is empty.
+func withoutReserve(pool *pgxpool.Pool) *relayPool { return newRelayPool(&reserve{shared: pool}) }
+
+// HasReserve reports whether a reserve is registered for the pool.
+func HasReserve(pool *pgxpool.Pool) bool {
+	reserves.mu.Lock()
+	defer reserves.mu.Unlock()
+	return reserves.byPool[pool] != nil
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"golang.org/x/sync/semaphore"
 )
 
 const (
@@ -20,7 +21,19 @@ const (
 // A relayPool runs a relay's statements on the pool that is shared with the application. While that
 // pool is full, the relay also uses a reserve connection, so slow handlers cannot delay timers.
 type relayPool struct {
-	shared, reserve *pgxpool.Pool
+	shared  *pgxpool.Pool
+	reserve *reserve
+	// turn limits the relay to one reserve connection at a time. A relay with a backlog or a locked
+	// table therefore leaves the other connections to the other relays.
+	turn *semaphore.Weighted
+}
+
+func newRelayPool(r *reserve) *relayPool {
+	return &relayPool{
+		shared:  r.shared,
+		reserve: r,
+		turn:    semaphore.NewWeighted(1),
+	}
 }
 
 // newExtraPool returns a pool for one connection, with the application's hooks and tracers. It does
@@ -41,10 +54,26 @@ func newExtraPool(ctx context.Context, shared *pgxpool.Config) (*pgxpool.Pool, e
 	return pgxpool.NewWithConfig(ctx, config)
 }
 
-// acquire returns a connection of the shared pool or the reserve, whichever is free first.
-func (p *relayPool) acquire(ctx context.Context) (*pgxpool.Conn, error) {
+// A relayConn is a connection of the shared pool or the reserve.
+type relayConn struct {
+	*pgxpool.Conn
+	afterRelease []func()
+}
+
+// Release is like [pgxpool.Conn.Release], so a second call does nothing.
+func (c *relayConn) Release() {
+	c.Conn.Release()
+	for _, f := range c.afterRelease {
+		f()
+	}
+	c.afterRelease = nil
+}
+
+// acquire returns a connection of the shared pool or the reserve, whichever is free first. The
+// caller must not wait for another connection, or for the broker, before it releases this one.
+func (p *relayPool) acquire(ctx context.Context) (*relayConn, error) {
 	waiting, stop := context.WithCancel(ctx)
-	var reserveConn *pgxpool.Conn
+	var reserveConn *relayConn
 	var fullErr error
 	done := make(chan struct{})
 	go func() {
@@ -62,16 +91,18 @@ func (p *relayPool) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 		return reserveConn, nil
 	case err != nil && fullErr != nil:
 		return nil, fmt.Errorf("%w: %w", fullErr, err)
+	case err != nil:
+		return nil, withoutPassword(err)
 	}
-	return conn, withoutPassword(err)
+	return &relayConn{Conn: conn}, nil
 }
 
-// acquireReserve waits until the shared pool is full and the reserve connection is free, and
-// returns that connection. If ctx ends first, the connection is nil. fullErr then says why the
-// reserve was unavailable, or is nil if the reserve was never needed.
-func (p *relayPool) acquireReserve(ctx context.Context) (_ *pgxpool.Conn, fullErr error) {
+// acquireReserve waits until the shared pool is full and a reserve connection is free, and returns
+// that connection. If ctx ends first, the connection is nil. fullErr then says why the reserve was
+// unavailable, or is nil if the reserve was never needed.
+func (p *relayPool) acquireReserve(ctx context.Context) (_ *relayConn, fullErr error) {
 	wait := reserveDelay
-	if p.reserve.Stat().TotalConns() > 0 {
+	if p.reserve.isOpen() {
 		wait = 0
 	}
 	for {
@@ -85,23 +116,35 @@ func (p *relayPool) acquireReserve(ctx context.Context) (_ *pgxpool.Conn, fullEr
 		if stat.AcquiredConns() < stat.MaxConns() {
 			continue
 		}
-		conn, err := p.reserve.Acquire(ctx)
-		switch {
-		case err == nil:
+		conn, err := p.acquireInTurn(ctx)
+		if err == nil {
 			return conn, nil
-		case ctx.Err() == nil:
-			// Include only the error's text. If the error were wrapped, Relay.Run could see the
-			// SQLSTATE, treat the failure as permanent, and stop.
-			fullErr = fullPoolError(stat, "was refused ("+err.Error()+")")
-			wait = time.Second
-		case fullErr == nil:
-			fullErr = fullPoolError(stat, "is busy or does not answer")
 		}
+		fullErr = fullPoolError(stat, p.reserve.refusal.Load())
 	}
 }
 
-func fullPoolError(stat *pgxpool.Stat, reserve string) error {
-	return fmt.Errorf("ladder: the pool is full (MaxConns %d), and the relay's reserve connection %s", stat.MaxConns(), reserve)
+// acquireInTurn waits until the relay has no other reserve connection, and then acquires one.
+func (p *relayPool) acquireInTurn(ctx context.Context) (*relayConn, error) {
+	if err := p.turn.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	endTurn := func() { p.turn.Release(1) }
+	conn, err := p.reserve.acquire(ctx)
+	if err != nil {
+		endTurn()
+		return nil, err
+	}
+	conn.afterRelease = append(conn.afterRelease, endTurn)
+	return conn, nil
+}
+
+func fullPoolError(stat *pgxpool.Stat, refusal *string) error {
+	state := "is busy or does not answer"
+	if refusal != nil {
+		state = "was refused (" + *refusal + ")"
+	}
+	return fmt.Errorf("ladder: the pool is full (MaxConns %d), and the relay's reserve connection %s", stat.MaxConns(), state)
 }
 
 // Exec is like [pgxpool.Pool.Exec].
@@ -147,7 +190,7 @@ func (p *relayPool) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx,
 
 type pooledTx struct {
 	pgx.Tx
-	conn *pgxpool.Conn
+	conn *relayConn
 }
 
 func (tx pooledTx) Rollback(ctx context.Context) error {

@@ -39,7 +39,8 @@ type Relay struct {
 // [ladder.ErrInvalidConfig]. The publisher must have no Exchange; use [ToExchange] instead.
 //
 // The relay can share the pool with handlers. While all connections of the pool are in use, the
-// relay opens one extra connection, with the pool's configuration and hooks.
+// relay opens one extra connection, with the pool's configuration and hooks. Relays that share a
+// pool also share their extra connections, and open at most four together.
 func (t *Timers) NewRelay(pool *pgxpool.Pool, publisher *ladder.Publisher, config RelayConfig) (*Relay, error) {
 	if _, ok := t.store.(postgres); !ok {
 		return nil, fmt.Errorf("%w: the timers of package timertest take no relay: Broker.Advance and Broker.Drain send them", ladder.ErrInvalidConfig)
@@ -129,15 +130,14 @@ AND (` + isOldRecordSQL + `) IS TRUE`
 // Run returns an error if it cannot start: the tables are missing, or the database or the broker
 // refuses the user.
 func (r *Relay) Run(ctx context.Context) error {
-	reserve, err := newExtraPool(ctx, r.sharedPool.Config())
+	reserve, err := reserves.join(ctx, r.sharedPool)
 	if err != nil {
 		return err
 	}
-	defer reserve.Close()
-	pool := &relayPool{shared: r.sharedPool, reserve: reserve}
+	defer reserves.leave(reserve)
 	running := &Relay{
 		timers:    r.timers,
-		pool:      pool,
+		pool:      newRelayPool(reserve),
 		publisher: r.publisher,
 		logger:    r.logger,
 		observer:  r.observer,
@@ -216,7 +216,7 @@ func (r *Relay) loop(ctx context.Context, step stepFunc) {
 			}
 		case err != nil && ctx.Err() == nil:
 			if isReadOnly(err) {
-				r.pool.reserve.Reset()
+				r.pool.reserve.reset()
 				r.timers.writeChecks.start(ctx, r.pool.shared)
 			}
 			if text := r.timers.withHint(err).Error(); !failing && r.lastLogged.Swap(text) != text {
