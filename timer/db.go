@@ -75,7 +75,7 @@ func (t *Timers) queryRow(ctx context.Context, db DB, statement string, args ...
 	row := db.QueryRow(ctx, t.inSchema(statement), args...)
 	return scanFunc(func(results ...any) error {
 		err := row.Scan(results...)
-		t.resetPoolIfReadOnly(ctx, db, err)
+		resetPoolIfReadOnly(ctx, db, err)
 		return t.withHint(err)
 	})
 }

@@ -136,7 +136,7 @@ func (t *Timers) migrate(ctx context.Context, db DB, steps []schemaStep) error {
 	attempt := t.inSchema("DO $migration$ " + attemptSQL(steps) + " $migration$")
 	for {
 		if err := ignoreNoRows(db.QueryRow(ctx, attempt).Scan()); err != nil {
-			t.resetPoolIfReadOnly(ctx, db, err)
+			resetPoolIfReadOnly(ctx, db, err)
 			return fmt.Errorf("ladder: migrating schema %q to version %d: %w", t.config.Schema, len(steps), err)
 		}
 		if needed, err := t.needsMigration(ctx, db, len(steps)); !needed {

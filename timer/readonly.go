@@ -34,13 +34,13 @@ func isReadOnly(err error) bool {
 
 // resetPoolIfReadOnly handles the error of a user's call. It waits for the check, so that the next
 // call can succeed. The check outlasts ctx, or callers with short deadlines would never finish one.
-func (t *Timers) resetPoolIfReadOnly(ctx context.Context, db DB, err error) {
+func resetPoolIfReadOnly(ctx context.Context, db DB, err error) {
 	if !isReadOnly(err) {
 		return
 	}
 	if pool, ok := db.(checkablePool); ok && hasRealConfig(ctx, pool) {
 		select {
-		case <-t.writeChecks.start(context.WithoutCancel(ctx), pool):
+		case <-writeChecks.start(context.WithoutCancel(ctx), pool):
 		case <-ctx.Done():
 		}
 		return
@@ -61,14 +61,16 @@ func hasRealConfig(ctx context.Context, pool checkablePool) bool {
 	return true
 }
 
-// writeChecks lets all callers of a pool share one check.
-type writeChecks struct {
+// writeChecks lets all callers of a pool share one check, even those of different schemas.
+var writeChecks writeCheckSet
+
+type writeCheckSet struct {
 	current sync.Map // from the result of identify to the result of start
 }
 
 // start runs resetIfWritable in the background, unless the pool has a current check. The returned
 // channel is closed when the check has ended, or has taken databaseTimeout.
-func (c *writeChecks) start(ctx context.Context, pool checkablePool) <-chan struct{} {
+func (c *writeCheckSet) start(ctx context.Context, pool checkablePool) <-chan struct{} {
 	key := identify(pool)
 	waiting, stopWaiting := context.WithTimeout(ctx, databaseTimeout)
 	if other, exists := c.current.LoadOrStore(key, waiting.Done()); exists {

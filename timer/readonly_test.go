@@ -129,6 +129,20 @@ func TestFailedCallsKeepThePoolOfAReadOnlyDatabase(t *testing.T) {
 	}
 }
 
+func TestTheSchemasOfAPoolShareTheCheckForAWritableServer(t *testing.T) {
+	t.Parallel()
+	s := newReadOnlySite(t)
+	s.fillDisk()
+	began := time.Now()
+	for range 20 {
+		timers, err := timer.New(timer.Config{Schema: s.schema})
+		require.NoError(t, err)
+		_, err = timers.Schedule(t.Context(), s.pool, timer.Timer{Destination: "mail"})
+		require.ErrorContains(t, err, "25006")
+	}
+	require.LessOrEqual(t, float64(s.dials.Load()), 1+time.Since(began).Seconds(), "one check a second")
+}
+
 func TestTheCheckForAWritableServerOutlastsItsCaller(t *testing.T) {
 	t.Parallel()
 	s := newReadOnlySite(t)

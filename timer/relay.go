@@ -217,7 +217,7 @@ func (r *Relay) loop(ctx context.Context, step stepFunc) {
 		case err != nil && ctx.Err() == nil:
 			if isReadOnly(err) {
 				r.pool.reserve.reset()
-				r.timers.writeChecks.start(ctx, r.pool.shared)
+				writeChecks.start(ctx, r.pool.shared)
 			}
 			if text := r.timers.withHint(err).Error(); !failing && r.lastLogged.Swap(text) != text {
 				r.logger.WarnContext(ctx, "timer relay: failed, retrying", "error", text)
