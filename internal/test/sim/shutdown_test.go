@@ -3,6 +3,7 @@ package sim_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
@@ -70,4 +71,24 @@ func TestSecondStopUsesAnAttemptOnlyForACustomCause(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A program that passes the context of its start to Run would otherwise stop without a word.
+func TestConsumerSaysThatADeadlineStopsIt(t *testing.T) {
+	t.Parallel()
+	withWorkSite(t, ladder.Config{}, func(s workSite) {
+		const says = "consumer stops, because the context of Run has reached its deadline"
+		log := new(logText)
+		s.config.Connection.Logger = slog.New(slog.NewTextHandler(log, nil))
+		_, stop := s.run(untilInterrupted)
+		stop()
+		assert.Zero(s.t, log.count(says))
+
+		c, err := ladder.NewConsumer(s.ladder, s.config)
+		require.NoError(s.t, err)
+		ctx, cancel := context.WithTimeout(s.t.Context(), 10*time.Second)
+		defer cancel()
+		require.NoError(s.t, c.Run(ctx, untilInterrupted))
+		assert.Equal(s.t, 1, log.count(says))
+	})
 }
