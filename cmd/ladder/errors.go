@@ -74,12 +74,17 @@ func isTimeout(err error) bool {
 // the plain part, such as "no queue 'mailer' in vhost '/'".
 var missingObjectException = regexp.MustCompile(`(?:object missing on the broker: )?Exception \(404\) Reason: "NOT_FOUND - (no (?:[^"\\]|\\.)*)"`)
 
+var adviceToDeclare = regexp.MustCompile("try `[^`]* declare[^`]*`")
+
 // describeError returns the text to print for err. If the broker or its management API is
 // unreachable, the text says which of the two.
 func (f *ladderFlags) describeError(err error) string {
 	const noBroker = "the broker cannot be reached: "
 	why := strings.TrimPrefix(err.Error(), "ladder: ") // the prefix of the library's errors
 	why = missingObjectException.ReplaceAllString(strings.ReplaceAll(why, ": ladder: ", ": "), "$1")
+	if strings.Contains(why, missingLadderHint) { // with a wrong flag, the advice would declare a second ladder
+		why = adviceToDeclare.ReplaceAllString(why, "$0 only if those flags are right")
+	}
 	switch {
 	case exitCode(err) != exitUnreachable || errors.Is(err, errDatabaseUnreachable):
 		return why
@@ -100,18 +105,19 @@ func (f *ladderFlags) describeTimeout(err error) string {
 	return fmt.Sprintf("it has not answered within %s (--timeout)", f.Timeout)
 }
 
+const missingLadderHint = "does not exist or is incomplete: check --name, --unit and --levels"
+
 // withMissingLadderHint adds the likely cause to an error about a missing queue or exchange.
 func withMissingLadderHint(l *ladder.Ladder, err error) error {
-	const hint = "does not exist or is incomplete: check --name, --unit and --levels"
 	if !errors.Is(err, ladder.ErrTopologyMissing) {
 		return err
 	}
 	// An error about a user's exchange or its entry objects already names the cause.
 	namesCause := errors.Is(err, suggest.ErrUsersExchange) || strings.Contains(err.Error(), entry.ExchangeInfix)
-	if namesCause || strings.Contains(err.Error(), hint) {
+	if namesCause || strings.Contains(err.Error(), missingLadderHint) {
 		return err
 	}
-	return fmt.Errorf("%s %s: %w", l, hint, err)
+	return fmt.Errorf("%s %s: %w", l, missingLadderHint, err)
 }
 
 var (

@@ -121,7 +121,7 @@ func TestAMissingLadderIsNoException(t *testing.T) {
 	} {
 		r := command(t, append(strings.Fields(line), flags...)...)
 		assert.Equal(t, exitFailed, r.code, line)
-		assert.Regexp(t, "^ladder: ladder.5x100ms does not exist or is incomplete: check .*: no (queue|exchange) 'ladder.5x100ms.* declare`", r.err, line)
+		assert.Regexp(t, "^ladder: ladder.5x100ms does not exist or is incomplete: check .*: no (queue|exchange) 'ladder.5x100ms.* declare` only if those flags are right", r.err, line)
 		assert.NotRegexp(t, "Reason:|NOT_FOUND|incomplete.*incomplete|.ladder: ", r.err, line)
 	}
 }
