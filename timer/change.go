@@ -196,8 +196,8 @@ SELECT (SELECT count(*) FROM moved), coalesce(delay, 0) FROM longest`
 // An unsendable timer is deleted too. It counts as TooLate if an earlier attempt may have delivered
 // the message.
 //
-// CancelAll ends no schedules. Use [Timers.EndRepeat] for one schedule, or [Timers.SyncSchedules]
-// with an empty list for those with a prefix in all destinations.
+// CancelAll ends no schedules. Use [Timers.EndRepeat] to end one. [Timers.SyncSchedules] with an
+// empty list ends all schedules with a prefix, whatever their destination.
 func (t *Timers) CancelAll(ctx context.Context, db DB, destination, prefix string) (Changes, error) {
 	if err := checkSelection(destination, prefix); err != nil {
 		return Changes{}, err
