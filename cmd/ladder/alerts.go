@@ -201,9 +201,34 @@ func (r *alertRules) queueMissingRule() alertRule {
 		fmt.Sprintf("RabbitMQ reports {{ $value }} of its %d queues. The others are deleted or have no majority, or Prometheus does not scrape them. Run `ladder inspect`.", want))
 }
 
+// notEmptyWait is how long a failed or parking queue must have ready messages before its alert
+// fires.
+const notEmptyWait = time.Minute
+
+// notEmpty selects the length of each queue that has ready messages. The length includes
+// unacknowledged messages.
+//
+// A reader, such as a search, can hold all messages unacknowledged, which must not resolve an
+// alert. But a consumer that keeps up with the queue holds messages too, which must not fire one.
+// So a queue without ready messages is selected only if, within the lookback window, it had ready
+// messages for all of notEmptyWait. Unlike keep_firing_for, which needs Prometheus 2.42, this
+// resolves an alert as soon as the queue is empty.
+func (r *alertRules) notEmpty(queues string) string {
+	const step = "5s" // of the subquery; RabbitMQ updates its numbers this often
+	ready := r.readyMessages(queues)
+	window := promDuration(lookbackWindow)
+	wait := promDuration(notEmptyWait)
+	length := fmt.Sprintf("max by (queue) (%s)", lastInWindow(r.totalMessages(queues)))
+	isReady := lastInWindow(ready) + " > 0"
+	wasReady := fmt.Sprintf("last_over_time(%s[%s] offset %s) > 0", ready, window, wait)
+	wasTaken := fmt.Sprintf("min_over_time(%s[%s]) == 0", ready, wait)
+	stayedReady := fmt.Sprintf("%s\n    and %s\n    unless %s", isReady, wasReady, wasTaken)
+	return fmt.Sprintf("%s > 0\nand on (queue) (\n  %s\n  or max_over_time((\n    %s\n  )[%s:%s])\n)", length, isReady, stayedReady, window, step)
+}
+
 func (r *alertRules) parkingNotEmptyRule() alertRule {
-	expr := fmt.Sprintf("max by (queue) (%s) > 0", lastInWindow(r.readyMessages(anyOf(r.ladder.ParkingQueue()))))
-	return r.newRule("LadderParkingNotEmpty", "warning", "1m", expr, escapeTemplate(r.ladder.String())+" has parked messages",
+	expr := r.notEmpty(anyOf(r.ladder.ParkingQueue()))
+	return r.newRule("LadderParkingNotEmpty", "warning", promDuration(notEmptyWait), expr, escapeTemplate(r.ladder.String())+" has parked messages",
 		"No queue is bound to the destinations of {{ $value }} messages. Run `ladder parking list` to see them.")
 }
 
@@ -212,8 +237,8 @@ func (r *alertRules) parkingNotEmptyRule() alertRule {
 func (r *alertRules) failedNotEmptyRule() alertRule {
 	failed := ".+" + regexp.QuoteMeta(ladder.FailedQueue(""))
 	ours := ".+" + anyOf(entry.ExchangeInfix, entry.Names{}.Sink()) + ".+"
-	expr := fmt.Sprintf("max by (queue) (%s unless %s) > 0", lastInWindow(r.readyMessages(failed)), lastInWindow(r.readyMessages(ours)))
-	return r.newRule("LadderFailedNotEmpty", "warning", "1m", expr, "{{ $labels.queue }} has messages",
+	expr := fmt.Sprintf("%s\nunless on (queue) %s", r.notEmpty(failed), lastInWindow(r.readyMessages(ours)))
+	return r.newRule("LadderFailedNotEmpty", "warning", promDuration(notEmptyWait), expr, "{{ $labels.queue }} has messages",
 		"{{ $value }} messages ran out of attempts, were too old or failed for good. Run `ladder failed list "+labelArgument("queue")+"` to see why.")
 }
 

@@ -166,10 +166,7 @@ func (s *scenario) test(t *testing.T, directory string, rules map[string]alertRu
 		if label != "" {
 			labels[label] = value
 		}
-		annotations := map[string]string{}
-		for key, text := range rule.Annotations {
-			annotations[key] = strings.NewReplacer("{{ $value }}", a.value, labelArgument(label), value, "{{ $labels."+label+" }}", value).Replace(text)
-		}
+		annotations := expandAnnotations(rule, a.value, label, value)
 		expected[rule.Alert] = append(expected[rule.Alert], map[string]any{"exp_labels": labels, "exp_annotations": annotations})
 	}
 	var looks []any
@@ -197,6 +194,16 @@ func (s *scenario) test(t *testing.T, directory string, rules map[string]alertRu
 	file := filepath.Join(directory, "test.yml")
 	require.NoError(t, os.WriteFile(file, text, 0o600))
 	promtool(t, "test", "rules", file)
+}
+
+// expandAnnotations returns the annotations of a rule's alert that has this value and label.
+func expandAnnotations(rule alertRule, value, label, labelValue string) map[string]string {
+	templates := strings.NewReplacer("{{ $value }}", value, labelArgument(label), labelValue, "{{ $labels."+label+" }}", labelValue)
+	annotations := map[string]string{}
+	for key, text := range rule.Annotations {
+		annotations[key] = templates.Replace(text)
+	}
+	return annotations
 }
 
 // queue adds a node's series about a queue of ladder.3x1s: all of its messages, and those that are
@@ -360,7 +367,9 @@ func TestFaultLongAlertsFireAndStaySilent(t *testing.T) {
 
 		"failed, of any queue": {func(s scraped) {
 			for queue, values := range map[string]string{"mailer.failed": "0x60 3x100", "mailer.failed.archive": "5x1000", "billing": "7x1000"} {
-				s[fmt.Sprintf(`rabbitmq_detailed_queue_messages_ready{job="rabbit",instance="a",vhost="/",queue=%q}`, queue)] = values
+				labels := fmt.Sprintf(`{job="rabbit",instance="a",vhost="/",queue=%q}`, queue)
+				s["rabbitmq_detailed_queue_messages"+labels] = values
+				s["rabbitmq_detailed_queue_messages_ready"+labels] = values
 			}
 		}, scenario{alerts: []firing{{"LadderFailedNotEmpty", "queue=mailer.failed", "3"}}}},
 
@@ -702,8 +711,9 @@ func TestAlertsQuoteTheNamesOfQueues(t *testing.T) {
 	directory, rules := rulesOf(t)
 	want := rules["LadderFailedNotEmpty"]
 	want.Annotations["description"] = "1 messages ran out of attempts, were too old or failed for good. Run `ladder failed list -- '-it'\\''s `$a`.failed'` to see why."
+	labels := fmt.Sprintf(`{vhost="/",queue=%q}`, queue)
 	s := scenario{
-		series:   scraped{fmt.Sprintf(`rabbitmq_detailed_queue_messages_ready{vhost="/",queue=%q}`, queue): "1x5"},
+		series:   scraped{"rabbitmq_detailed_queue_messages" + labels: "1x5", "rabbitmq_detailed_queue_messages_ready" + labels: "1x5"},
 		interval: "1m", at: "3m", alerts: []firing{{want.Alert, "queue=" + queue, "1"}},
 	}
 	s.test(t, directory, map[string]alertRule{want.Alert: want})
