@@ -5,9 +5,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"io"
-	"maps"
-	"math"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -19,7 +16,7 @@ import (
 	tables "github.com/rabbitladder/ladder/internal/table"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/content"
-	"github.com/rabbitladder/ladder/internal/text/sheet"
+	"github.com/rabbitladder/ladder/internal/text/fields"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -45,7 +42,7 @@ func newShownFailed(d *ladder.Delivery) shownMessage {
 	if f.HasKey {
 		key = strconv.Quote(f.Key)
 	}
-	m := shownMessage{Publishing: d.Publishing(), failedIn: f.Queue, summary: []labeledValue{
+	m := shownMessage{Publishing: fields.OfFailed(d), failedIn: f.Queue, summary: []labeledValue{
 		{"Destination", f.Destination},
 		{"Failed in", f.Queue},
 		{"Key", key},
@@ -59,14 +56,6 @@ func newShownFailed(d *ladder.Delivery) shownMessage {
 		{"Claimed user", f.User},
 		{"Dead-lettered by", f.Died()},
 	}}
-	// Publishing changes these fields for a new trip. The summary covers the ladder's own headers.
-	m.MessageId = d.MessageId
-	m.UserId = d.UserId
-	m.Expiration = d.Expiration
-	m.Priority = d.Priority
-	m.DeliveryMode = d.DeliveryMode
-	m.Headers = maps.Clone(f.Headers)
-	maps.DeleteFunc(m.Headers, func(name string, _ any) bool { return sheet.IsOurs(name) })
 	m.toJSON = func(details detailsJSON) any {
 		return struct {
 			failedJSON
@@ -120,32 +109,13 @@ func formatIfSet(t time.Time) string {
 	return t.Local().Format(commandline.WithOffset)
 }
 
-// properties returns the AMQP properties that are set.
-func (m shownMessage) properties() amqp.Table {
-	all := amqp.Table{
-		"content_type":     m.ContentType,
-		"content_encoding": m.ContentEncoding,
-		"delivery_mode":    m.DeliveryMode,
-		"priority":         m.Priority,
-		"correlation_id":   m.CorrelationId,
-		"reply_to":         m.ReplyTo,
-		"expiration":       m.Expiration,
-		"message_id":       m.MessageId,
-		"timestamp":        m.Timestamp,
-		"type":             m.Type,
-		"user_id":          m.UserId,
-		"app_id":           m.AppId,
-	}
-	maps.DeleteFunc(all, func(_ string, value any) bool { return value == "" || value == uint8(0) || value == time.Time{} })
-	return tables.ForJSON(all)
-}
-
 func (m shownMessage) print(out io.Writer, flags *ladderFlags, history []ops.Note) error {
+	properties := fields.Properties(m.Publishing)
 	if flags.wantsJSON() {
-		return writeJSON(out, m.toJSON(detailsJSON{m.properties(), history}))
+		return writeJSON(out, m.toJSON(detailsJSON{properties, history}))
 	}
 	printValues(out, "", append([]labeledValue{{"Message", cmp.Or(m.MessageId, "(no identifier)")}}, m.summary...))
-	printEntries(out, "Properties", m.properties())
+	printEntries(out, "Properties", properties)
 	printEntries(out, "Headers", m.Headers)
 	printBody(out, m.Publishing)
 	if history == nil {
@@ -195,39 +165,13 @@ func printValues(out io.Writer, indent string, values []labeledValue) {
 
 func printEntries(out io.Writer, title string, entries amqp.Table) {
 	var values []labeledValue
-	for _, name := range slices.Sorted(maps.Keys(entries)) {
-		values = append(values, flattenValue(name, entries[name])...)
+	for name, value := range fields.Flatten(entries) {
+		values = append(values, labeledValue{name, value})
 	}
 	if len(values) > 0 {
 		printSectionTitle(out, title)
 		printValues(out, "  ", values)
 	}
-}
-
-// flattenValue labels each value inside nested tables and arrays with its path, such as "a.b[0]".
-func flattenValue(path string, value any) (values []labeledValue) {
-	format := "%v"
-	switch value := value.(type) {
-	case amqp.Table:
-		for _, name := range slices.Sorted(maps.Keys(value)) {
-			values = append(values, flattenValue(path+"."+name, value[name])...)
-		}
-	case []any:
-		for i, element := range value {
-			values = append(values, flattenValue(fmt.Sprintf("%s[%d]", path, i), element)...)
-		}
-	case amqp.Decimal:
-		number := float64(value.Value) / math.Pow10(int(value.Scale))
-		return []labeledValue{{path, fmt.Sprintf("%.*f", value.Scale, number)}}
-	case []byte:
-		if format = "%s"; !isPrintable(value) {
-			format = "%#x"
-		}
-	}
-	if values == nil {
-		return []labeledValue{{path, cmp.Or(fmt.Sprintf(format, value), `""`)}}
-	}
-	return values
 }
 
 // printBody prints a text in full, and the beginning of any other body as a hex dump. It does not
