@@ -54,8 +54,10 @@ func TestOnAPhoneInLightAndDark(t *testing.T) {
 		"", "queue?name=" + long, "retrying", "history", "history?id=" + long, "failed", "parked", "findings", "explain",
 		"messages?queue=" + long + ".failed", "messages?queue=" + l.ParkingQueue(),
 		"confirm?do=drop&queue=" + long + ".failed", "confirm?do=replay&queue=" + l.ParkingQueue(),
+		s.messageLinks(long + ".failed")[0], s.messageLinks(l.ParkingQueue())[0],
 	} {
 		page.do(chromedp.Navigate(s.server.URL + "/admin/ladder/" + path))
+		eval[bool](page, `document.querySelector(".correct")?.toggleAttribute("open") ?? false`)
 		name := fmt.Sprintf("%.30s", path)
 		assert.LessOrEqual(t, eval[int](page, `document.documentElement.scrollWidth`), 340, name)
 		assert.True(t, eval[bool](page, `[...document.querySelectorAll("label:not(.tick)")].every((label) =>

@@ -12,7 +12,7 @@ import (
 
 // A pageHeader is the template data for the title and navigation of every page.
 type pageHeader struct {
-	Title       string
+	Title       string // "" if the page calls writeLateTitle
 	Environment environment
 	Links       []navLink
 	ReadOnly    bool
@@ -58,12 +58,27 @@ func (h *handler) newPageHeader(r *request, name string) pageHeader {
 		defer cancel()
 		r.brokerReport, _ = h.queueCounts(ctx) // pages that need the broker report the error themselves
 	}
-	f := pageHeader{Title: pages[name].title, Environment: h.environment(), ReadOnly: !r.mayChange}
+	f := pageHeader{Title: pageTitle(name), Environment: h.environment(), ReadOnly: !r.mayChange}
 	f.Links = h.navLinks(r.brokerReport, waitForExtras())
 	for i, l := range f.Links {
 		f.Links[i].Current = l.Name == h.navSection(r, name)
 	}
 	return f
+}
+
+// pageTitle returns the title and heading of a page, or "" if the page calls writeLateTitle.
+func pageTitle(name string) string {
+	if name == "message" {
+		return ""
+	}
+	return pages[name].title
+}
+
+// writeLateTitle writes the title and heading of a page that learns its subject only after it has
+// sent the header and a progress text. Browsers accept a title element in the body, if the head has
+// none.
+func (h *handler) writeLateTitle(r *request, title string) {
+	r.write("late title", pageHeader{Title: title, Environment: h.environment()})
 }
 
 // navSection returns the name of the navigation link to highlight for a page.

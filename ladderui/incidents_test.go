@@ -90,6 +90,7 @@ func TestOneBadBodyAmongMany(t *testing.T) {
 	assert.Equal(t, "history?id=id-4321", eval[string](page, `document.querySelector("[aria-label^='History of']").getAttribute("href")`))
 	page.click(details + `//a[.="Open or correct"]`)
 	page.sees("id-4321", "tenant\tMüller & Söhne")
+	page.click(`//summary[.="Correct…"]`)
 	page.click(`//button[.="Replay corrected message"]`)
 	page.sees("nothing was replayed: the body must be JSON, but line 3 has an error")
 	page.fill("Body", strings.Replace(eval[string](page, `document.querySelector("textarea").value`), "12,50", "12.50", 1))

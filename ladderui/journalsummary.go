@@ -30,6 +30,12 @@ func (h *handler) readJournal(ctx context.Context) (*ops.Journal, error) {
 	return j, err
 }
 
+// lacksJournal reports whether the broker has said that the ladder has no journal. The method does
+// not ask the broker.
+func (h *handler) lacksJournal() bool {
+	return h.journalMissingAt.Load() != nil && !h.hasJournal.Load()
+}
+
 // loadJournalSummary reads and summarizes the journal. It returns nil if the ladder has no journal,
 // and then does not check again for a minute, because each check can add a line to the broker's
 // log.

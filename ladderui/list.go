@@ -141,6 +141,7 @@ func insertIfOldest(page []messageRow, m message, unroutable bool) []messageRow 
 	}
 	s := messageRow{m, m.preview(previewBytes), unroutable}
 	s.body, s.headers = nil, nil
+	s.failed, s.parked = nil, nil
 	page = slices.Insert(page, at, s)
 	return page[:min(len(page), messagesPerPage)]
 }

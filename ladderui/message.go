@@ -28,6 +28,8 @@ type message struct {
 	QuotedKey              string       // the routing key, only of a parked message for an exchange
 	ForKey                 string       // the customer key in quotes, only of a failed message that has one
 
+	failed       *ladder.Delivery // nil for a parked message
+	parked       *ops.Parked      // nil for a failed message
 	headers      amqp.Table
 	body         []byte // possibly compressed; see decodeBody
 	unsearchable bool   // the search failed on this message, for example on an undecodable body
@@ -60,6 +62,7 @@ func newFailedMessage(d *ladder.Delivery) message {
 		ContentType: d.ContentType,
 		Encoding:    d.ContentEncoding,
 		Origin:      sheet.OriginOf(d),
+		failed:      d,
 		headers:     d.Headers,
 		body:        d.Body,
 	}
@@ -76,6 +79,7 @@ func newParkedMessage(p ops.Parked) message {
 		Destination: p.Destination,
 		ContentType: p.Message.ContentType,
 		Encoding:    p.Message.ContentEncoding,
+		parked:      &p,
 		headers:     p.Message.Headers,
 		body:        p.Message.Body,
 	}

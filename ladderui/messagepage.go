@@ -3,66 +3,107 @@ package ladderui
 import (
 	"bytes"
 	"context"
-	"errors"
+	"encoding/base64"
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
+	"html/template"
+	"unicode"
+
+	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/table"
 	"github.com/rabbitladder/ladder/internal/text/content"
+	"github.com/rabbitladder/ladder/internal/text/fields"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
-	"github.com/rabbitladder/ladder/internal/text/sheet"
+	"github.com/rabbitladder/ladder/ops"
 )
 
-// maxEditableBytes is the size of the largest body that the page shows in full and lets users edit.
-const maxEditableBytes = 1 << 20
+const (
+	maxShownFields    = 500
+	maxShownBodyBytes = 256 << 10
+	// maxIndentedBytes limits memory use, because indenting can make JSON many times larger.
+	maxIndentedBytes = 1 << 20
+)
 
+// A messagePage shows one failed or parked message, in the order of `ladder failed show`.
 type messagePage struct {
-	Queue      queue
-	Selection  selection
-	Message    *message // nil if the message is no longer in the queue
-	Headers    [][2]string
-	Body       string
-	Editable   bool
-	Unroutable bool // the message's original queue is gone, so the page does not offer editing
+	Queue     queue
+	Selection selection
+	Key       messageKey
+	Message   *message // nil if the message is not in the queue
+	// Either Failed or Parked is set together with Message.
+	Failed              *ladder.Delivery
+	Parked              *ops.Parked
+	HistoryLink         template.URL
+	Properties, Headers fieldTable
+	Body                shownBody
+	Unroutable          bool            // a replay would go to a missing destination or queue
+	Correction          *correctionForm // nil if the user cannot correct the message
 }
 
-// showMessage shows a message with its headers. On a POST, it replays the message with the edited
-// body.
+// Link returns the URL of a page about this message. Further arguments are name-value pairs that
+// add URL parameters.
+func (p *messagePage) Link(page string, more ...string) template.URL {
+	return p.Selection.Link(page, append(more, "id", p.Key.String())...)
+}
+
+// showMessage shows a message. On a POST, it replays the message with the edited body.
 func (h *handler) showMessage(r *request) (any, error) {
 	q, unlock, err := h.lockQueue(r)
 	if err != nil {
+		h.writeLateTitle(r, messageTitle(nil))
 		return nil, err
 	}
 	defer unlock()
 	page := &messagePage{Queue: q}
-	if page.Selection, err = parseSelection(r); err != nil {
-		return nil, err
+	err = h.fillMessagePage(r, page)
+	if r.isPost() && err == nil {
+		err = h.correct(r, page)
 	}
-	wanted, _ := parseKey(r.FormValue("id"))
-	m, err := h.findMessage(r.Context(), r, q, wanted)
+	h.writeLateTitle(r, messageTitle(page.Message)) // after the correction, which the header counts
+	if r.isPost() && err == nil {
+		r.writeResult(page.Message.Name()+" was corrected and replayed.", nil)
+		return &messagePage{Queue: q, Selection: page.Selection}, nil
+	}
+	if r.PostForm.Has("body") && q.ParkingLadder == nil { // the correction has failed, so keep the edits
+		page.Correction = &correctionForm{Body: r.PostForm.Get("body"), Open: true}
+	}
+	return page, err
+}
+
+// messageTitle returns the title of the page of m, which can be nil.
+func messageTitle(m *message) string {
+	switch {
+	case m == nil:
+		return "Message"
+	case m.MessageID == "":
+		return "Message without ID"
+	}
+	return "Message " + m.Name()
+}
+
+// fillMessagePage reads the message that the request names.
+func (h *handler) fillMessagePage(r *request, page *messagePage) (err error) {
+	page.Key, _ = parseKey(r.FormValue("id"))
+	if page.Selection, err = parseSelection(r); err != nil {
+		return err
+	}
+	m, err := h.findMessage(r.Context(), r, page.Queue, page.Key)
 	if err != nil {
-		return page, err
+		return err
 	}
 	page.setMessage(m)
-	if page.Editable {
-		_, page.Unroutable = h.loadReplayTargets(r, q).missingTarget(*m)
-		page.Editable = !page.Unroutable
+	if !h.lacksJournal() {
+		page.HistoryLink = m.HistoryLink()
 	}
-	switch {
-	case !r.isPost():
-		return page, nil
-	case !page.Editable || !r.PostForm.Has("body"):
-		return page, errUnknownAction(r)
+	if !page.Queue.MayChange {
+		return nil
 	}
-	page.Body = r.PostForm.Get("body") // keep the user's edits in the form if the replay fails
-	if err := h.replayCorrected(r, q, m, page.Body); err != nil {
-		return page, err
+	_, page.Unroutable = h.loadReplayTargets(r, page.Queue).missingTarget(*m)
+	if page.Failed != nil && !page.Unroutable {
+		page.Correction = newCorrectionForm(m)
 	}
-	r.writeResult(m.Name()+" was corrected and replayed.", nil)
-	page.Message = nil
-	return page, nil
+	return nil
 }
 
 func (h *handler) findMessage(ctx context.Context, r *request, q queue, wanted messageKey) (found *message, err error) {
@@ -84,55 +125,66 @@ func (h *handler) findMessage(ctx context.Context, r *request, q queue, wanted m
 
 func (p *messagePage) setMessage(m *message) {
 	p.Message = m
-	p.Body = m.preview(maxEditableBytes)
-	body, _ := m.decodeBody()
-	body = content.TrimBOM(body)
-	shown, _ := content.Text(m.ContentType, m.Encoding, m.body) // a UTF-16 body is converted for display, and so cannot be edited
-	mayCorrect := p.Queue.MayChange && p.Queue.ParkingLadder == nil
-	p.Editable = mayCorrect && isEditable(body, shown)
-	if p.Editable {
-		p.Body = string(body)
+	p.Failed = m.failed
+	p.Parked = m.parked
+	var stored amqp.Publishing
+	if m.failed != nil {
+		stored = fields.OfFailed(m.failed)
+	} else {
+		stored = m.parked.Message
+		stored.Headers = table.ForJSON(stored.Headers) // also removes the signature
 	}
-	for _, name := range slices.Sorted(maps.Keys(m.headers)) {
-		value := m.headers[name]
-		if text, ok := value.([]byte); ok {
-			value = string(text)
-		}
-		if !sheet.IsOurs(name) { // skip ladder's own headers, whose contents the page shows elsewhere
-			p.Headers = append(p.Headers, [2]string{humanize.Shorten(name, 255), humanize.Shorten(fmt.Sprint(value), previewBytes)})
-		}
-	}
+	p.Properties = newFieldTable("Properties", fields.Properties(stored))
+	p.Headers = newFieldTable("Headers", stored.Headers)
+	p.Body = newShownBody(m)
 }
 
-// isEditable reports whether the body is text that the form can show whole and unconverted.
-func isEditable(body, shown []byte) bool {
-	return content.IsText(body) && bytes.Equal(body, shown) && len(body) <= maxEditableBytes
+// A fieldTable lists the properties or the headers of a message.
+type fieldTable struct {
+	Title string
+	Rows  []field
+	Cut   bool // there are more than maxShownFields values
 }
 
-// replayCorrected replays a failed message with the body from a form.
-func (h *handler) replayCorrected(r *request, q queue, m *message, typed string) error {
-	old, _ := m.decodeBody()
-	if !bytes.Contains(old, []byte("\r\n")) { // browsers submit every line break as CRLF
-		typed = strings.ReplaceAll(typed, "\r\n", "\n")
+type field struct{ Name, Value string }
+
+func newFieldTable(title string, entries amqp.Table) fieldTable {
+	t := fieldTable{Title: title}
+	for name, value := range fields.Flatten(entries) {
+		if len(t.Rows) == maxShownFields {
+			t.Cut = true
+			break
+		}
+		t.Rows = append(t.Rows, field{Name: elide(name, 255), Value: humanize.Shorten(value, previewBytes)})
 	}
-	if typed == "" {
-		return errors.New("nothing was replayed: the body is empty")
-	}
-	if err := content.CheckJSON(m.ContentType, old, []byte(typed)); err != nil {
-		return fmt.Errorf("nothing was replayed: %w", err)
-	}
-	ctx, cancel := r.detachedContext()
-	defer cancel()
-	defer h.countsCache.invalidate()
-	operator := h.auditedOperator(r, describeIDs([]string{m.Name()}))
-	matches := func(d *ladder.Delivery) bool { return newFailedMessage(d).Key == m.Key }
-	result, err := operator.CorrectFailed(ctx, q.Name, matches, []byte(typed))
-	err = errors.Join(append(result.Errors, err)...)
+	return t
+}
+
+// A shownBody is a message's body, prepared for display.
+type shownBody struct {
+	Text      string
+	Base64    bool // the body is not text, so Text has the stored bytes in base64
+	Cut       bool
+	DecodeErr error
+}
+
+func newShownBody(m *message) shownBody {
+	text, err := content.Text(m.ContentType, m.Encoding, m.body)
+	b := shownBody{DecodeErr: err}
 	switch {
-	case err != nil && result.Done > 0:
-		return fmt.Errorf("the correction was replayed, but the old message may still be here: drop it, and do not replay it: %w", err)
-	case err == nil && result.Done == 0:
-		return errors.New("nothing was replayed: another reader has taken the message")
+	case !content.IsText(text) || bytes.ContainsFunc(text, isInvisible):
+		b.Base64 = true
+		beginning := m.body[:min(len(m.body), maxShownBodyBytes)]
+		text = base64.StdEncoding.AppendEncode(nil, beginning)
+	case len(text) <= maxIndentedBytes:
+		text = content.IndentJSON(text)
 	}
-	return err
+	b.Cut = len(text) > maxShownBodyBytes
+	text = text[:min(len(text), maxShownBodyBytes+1)] // the extra byte makes Shorten mark the cut
+	b.Text = humanize.Shorten(string(text), maxShownBodyBytes)
+	return b
 }
+
+// isInvisible reports whether r is an ASCII control character other than white space. Binary
+// formats such as Protocol Buffers can be valid UTF-8, but usually have such characters.
+func isInvisible(r rune) bool { return r < ' ' && !unicode.IsSpace(r) }

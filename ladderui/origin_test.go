@@ -21,4 +21,6 @@ func TestMessagesShowWhereTheyCameFrom(t *testing.T) {
 	for _, want := range []string{"through exchange &lt;shop&gt;", "from user alice", "dead-lettered by shipping (expired)"} {
 		assert.Contains(t, text, want)
 	}
+	text = s.get(s.messageLinks("mailer.failed")[0])
+	contains(t, text, "Exchange</th><td>&lt;shop&gt;", "Claimed user</th><td>alice", "Dead-lettered by</th><td>shipping (expired)")
 }

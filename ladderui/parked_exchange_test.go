@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
@@ -24,6 +25,7 @@ func TestParkedForAnExchange(t *testing.T) {
 	page.sees("It was missing, or not connected to the ladder.")
 	page.click(`//a[.="exchange amq.direct"]`)
 	page.sees(`exchange amq.direct, key ""`)
+	assert.Contains(t, s.get(s.messageLinks(l.ParkingQueue())[0]), "to the exchange <code>amq.direct</code>")
 	page.click(page.details("first") + `//button[.="Replay"]`)
 	page.sees("declare --exchange amq.direct")
 
