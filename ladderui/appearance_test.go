@@ -72,6 +72,16 @@ func TestOnAPhoneInLightAndDark(t *testing.T) {
 	}
 }
 
+func TestALongQueueNameLeavesRoomForThePeriods(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	long := strings.Repeat("a", 200)
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: long}))
+	page := s.open("queue?name="+long, false)
+	headingEnd := eval[float64](page, `document.querySelector("h1").getBoundingClientRect().right`)
+	assert.Less(t, headingEnd, eval[float64](page, `document.querySelector(".period").getBoundingClientRect().left`))
+}
+
 func TestListsShowTheEndOfALongReason(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)

@@ -58,7 +58,7 @@ func (h *handler) newPageHeader(r *request, name string) pageHeader {
 		defer cancel()
 		r.brokerReport, _ = h.queueCounts(ctx) // pages that need the broker report the error themselves
 	}
-	f := pageHeader{Title: pageTitle(name), Environment: h.environment(), ReadOnly: !r.mayChange}
+	f := pageHeader{Title: pageTitle(r, name), Environment: h.environment(), ReadOnly: !r.mayChange}
 	f.Links = h.navLinks(r.brokerReport, waitForExtras())
 	for i, l := range f.Links {
 		f.Links[i].Current = l.Name == h.navSection(r, name)
@@ -67,11 +67,17 @@ func (h *handler) newPageHeader(r *request, name string) pageHeader {
 }
 
 // pageTitle returns the title and heading of a page, or "" if the page calls writeLateTitle.
-func pageTitle(name string) string {
-	if name == "message" {
+func pageTitle(r *request, name string) string {
+	title := pages[name].title
+	switch {
+	case name == "message":
 		return ""
+	case name == "queue" && r.FormValue("name") != "":
+		return title + " " + humanize.Shorten(r.FormValue("name"), 255)
+	case name == "messages" && r.FormValue("queue") != "":
+		return title + " in " + humanize.Shorten(r.FormValue("queue"), 255)
 	}
-	return pages[name].title
+	return title
 }
 
 // writeLateTitle writes the title and heading of a page that learns its subject only after it has

@@ -257,15 +257,20 @@ func TestMessagePageLinksToHistoryOnlyWithAJournal(t *testing.T) {
 	assert.Contains(t, s.get(link), `href="history?id=id-0"`)
 }
 
-func TestHeadingsNameTheMessage(t *testing.T) {
+func TestHeadingsNameTheMessageOrTheQueue(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	s.store(queue, 2, func(i int, m *amqp.Publishing) { m.MessageId = []string{"<b>", ""}[i] })
 	links := s.messageLinks("mailer.failed")
 	for path, want := range map[string]string{
-		links[0]:  "Message <b>",
-		links[1]:  "Message without ID",
-		"message": "Message",
+		links[0]:                       "Message <b>",
+		links[1]:                       "Message without ID",
+		"message":                      "Message",
+		"queue?name=mailer":            "Queue mailer",
+		"queue?name=%3C/title%3E":      "Queue </title>",
+		"queue":                        "Queue",
+		"messages?queue=mailer.failed": "Messages in mailer.failed",
+		"messages":                     "Messages",
 	} {
 		assertHeading(t, s.get(path), want)
 	}
