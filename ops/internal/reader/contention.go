@@ -35,7 +35,7 @@ func (r *Reader) AwaitOthers(ctx context.Context) error {
 		}
 		r.expectedLength = state.Messages
 		r.Contended = state.Consumers > 0 || errors.Is(err, broker.ErrUncounted)
-		if !r.Contended || !time.Now().Before(end) {
+		if !r.Contended || !time.Now().Before(end) || r.isStopped() {
 			return nil
 		}
 		if err := await.Sleep(ctx, 100*time.Millisecond); err != nil {
@@ -59,6 +59,8 @@ func (r *Reader) get(ctx context.Context) (raw amqp.Delivery, found bool, err er
 			return raw, false, err
 		}
 		switch {
+		case r.isStopped():
+			return raw, false, nil
 		case r.awaitsRedelivery():
 		case r.expectedLength == 0:
 			return raw, false, nil
