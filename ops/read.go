@@ -158,6 +158,9 @@ func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery)
 			if err != nil || !ok {
 				return err
 			}
+			if result.Read == 0 && o.onFirstMessage != nil {
+				o.onFirstMessage()
+			}
 			r.Keep(raw)
 			result.Read++
 			raw.Acknowledger = nil

@@ -20,8 +20,8 @@ Operate ladders: delayed messages, retries and timers on RabbitMQ.
 
 const settingsHint = "Run `ladder help settings` for general flags, such as --url and -o json.\n"
 
-const helpFooter = "Run `ladder help <command>` for a command's flags and examples.\n" + settingsHint + `
-Exit codes: 0 success, 1 problems found, 2 wrong usage, 3 the broker or the
+const helpFooter = "Run `ladder help <command>` for a command's flags and examples.\n" + settingsHint +
+	`Exit codes: 0 success, 1 problems found, 2 wrong usage, 3 the broker or the
 database cannot be reached or --timeout is over, 4 any other error.
 `
 

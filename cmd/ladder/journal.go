@@ -75,11 +75,7 @@ func (r journalRequest) read(ctx context.Context, flags *ladderFlags, parsed *ko
 	if r.readFromStart {
 		since = time.Time{}
 	}
-	if os.Getenv("GOGC") == "" {
-		// With the default setting, garbage could double the memory that the notes need. Notes have
-		// few pointers, so collecting more often is cheap.
-		debug.SetGCPercent(25)
-	}
+	collectGarbageOften()
 	j, err := o.JournalReader(since).Read(ctx)
 	query := ops.Query{
 		Queue:      optional.OrZero(r.queue),
@@ -94,6 +90,14 @@ func (r journalRequest) read(ctx context.Context, flags *ladderFlags, parsed *ko
 		view.missingQueue = flags.describeIfMissing(ctx, o, *r.queue, j)
 	}
 	return view, err
+}
+
+// collectGarbageOften prepares for reading the journal. With the default setting, garbage could
+// double the memory that the notes need. Notes have few pointers, so collecting more often is cheap.
+func collectGarbageOften() {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(25)
+	}
 }
 
 // emptyText chooses the text for an empty list, depending on whether the request has a filter.

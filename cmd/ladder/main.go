@@ -40,11 +40,12 @@ type commandLine struct {
 
 	Status  statusCommand   `cmd:"" group:"Everyday" help:"Show what is wrong, the queues, and why messages fail."`
 	Inspect inspectCommand  `cmd:"" group:"Everyday" help:"Explain each problem and its repair, and show where messages wait."`
+	Find    findCommand     `cmd:"" group:"Everyday" help:"Find a message by its identifier, a customer key or any text."`
 	Failed  failedCommands  `cmd:"" group:"Everyday" help:"List, show, replay or drop messages that a consumer gave up on."`
 	Retries retriesCommands `cmd:"" group:"Everyday" help:"Show waiting retries, their causes and holds, from the journal."`
 	History historyCommand  `cmd:"" group:"Everyday" summary:"Show what happened to messages, attempt by attempt." help:"Show what happened to messages, attempt by attempt, from the journal."`
 	Parking parkingCommands `cmd:"" group:"Everyday" help:"List, show, replay or drop parked messages."`
-	Delayed delayedCommands `cmd:"" group:"Everyday" help:"Find or stop waiting messages, in an incident."`
+	Delayed delayedCommands `cmd:"" group:"Everyday" help:"Scan or stop waiting messages, in an incident."`
 	Stopped stoppedCommands `cmd:"" group:"Everyday" help:"List, show, replay, hurry or drop stopped messages."`
 	Pause   pauseCommand    `cmd:"" group:"Everyday" help:"Make all consumers of a queue stop taking messages."`
 	Resume  resumeCommand   `cmd:"" group:"Everyday" help:"End the pause of a queue."`

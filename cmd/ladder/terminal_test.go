@@ -12,7 +12,7 @@ import (
 func TestCommandsThatChangeMessagesAcceptYes(t *testing.T) {
 	t.Parallel()
 	changeNone := []string{
-		"status", "inspect", "list", "show", "count", "holds", "history", "actions", "schedules", "ui", "verify", "canary", "explain",
+		"status", "inspect", "find", "list", "show", "count", "holds", "history", "actions", "schedules", "ui", "verify", "canary", "explain",
 		"pause", "resume", "declare", "bind", "unbind", "isolate", "clean",
 		"definitions", "permissions", "alerts", "dashboard", "completion", "version", "help",
 	}

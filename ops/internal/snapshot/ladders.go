@@ -50,6 +50,21 @@ func (s *Snapshot) isListed(queue string) bool {
 	return slices.ContainsFunc(s.Ladders.listed, func(q management.Queue) bool { return q.Name == queue })
 }
 
+// OtherLadders returns the sorted names of the ladders other than l that have a parking queue, or
+// are siblings.
+func (s *Snapshot) OtherLadders(l *ladder.Ladder) (names []string) {
+	for _, q := range s.Ladders.listed {
+		if name, isParking := strings.CutSuffix(q.Name, ".parking"); isParking && q.Name != l.ParkingQueue() {
+			names = append(names, name)
+		}
+	}
+	for _, sibling := range s.Ladders.Siblings {
+		names = append(names, sibling.Ladder.String())
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
 // readOtherLadders fills Others, Siblings, Stranded and Shared. It finds ladders by their parking
 // queues.
 func readOtherLadders(ctx context.Context, client *broker.Client, s *Snapshot) error {

@@ -1,0 +1,126 @@
+package overview
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/suggest"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/internal/timersearch"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// A Search looks for a text in every place that can be read without disturbing anybody.
+type Search struct {
+	Operator *ops.Operator
+	// Text is an ID, a customer key or any text. White space around it does not count.
+	Text string
+	// Timeout limits the whole search. The places that are left at that time become gaps.
+	Timeout time.Duration
+
+	// ReadJournal returns nil if the ladder has no journal.
+	ReadJournal func(context.Context) (*ops.Journal, error)
+	// SearchTimers is nil without a database.
+	SearchTimers func(ctx context.Context, text string) ([]timersearch.Table, error)
+	// LockQueue, if set, is called before a queue is read.
+	LockQueue func(ctx context.Context, queue string) (unlock func(), err error)
+	// Progress, if set, is called once a second during a long search, in the goroutine of Run. It
+	// gets the number of the queues that are done, and that of all queues.
+	Progress func(done, total int)
+}
+
+const maxSearchBytes = 1000
+
+// Check returns an error if the text is blank or too long.
+func (s Search) Check() error {
+	text := strings.TrimSpace(s.Text)
+	if text == "" {
+		return errors.New("the text to search for must not be empty or only white space")
+	}
+	if len(text) > maxSearchBytes {
+		return fmt.Errorf("the text to search for has %s: must have at most %s", humanize.Count(len(text), "byte"), humanize.Number(maxSearchBytes))
+	}
+	return nil
+}
+
+// Run searches the queues, the journal and the database at the same time. It returns an error only
+// for a bad text, if ctx ends, or if neither the broker nor the database answers.
+func (s Search) Run(ctx context.Context) (*Answer, error) {
+	if err := s.Check(); err != nil {
+		return nil, err
+	}
+	s.Text = strings.TrimSpace(s.Text)
+	limited, cancel := deadline.WithBudget(ctx, s.Timeout)
+	defer cancel()
+
+	var queues, journal, timers Answer
+	var brokerErr, databaseErr error
+	var progress queueProgress
+	var wg sync.WaitGroup
+	wg.Go(func() { queues, brokerErr = s.searchQueues(limited, &progress) })
+	wg.Go(func() { journal = s.searchJournal(limited) })
+	wg.Go(func() { timers, databaseErr = s.searchTimers(limited) })
+	s.showProgressUntil(wg.Wait, &progress)
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
+
+	answer := newAnswer(s.Text, queues, journal, timers)
+	somethingAnswered := answer.Found || slices.ContainsFunc(answer.Places, Place.isWhole)
+	switch {
+	case brokerErr == nil || somethingAnswered:
+		return answer, nil
+	case databaseErr != nil:
+		return nil, fmt.Errorf("%w; %s", brokerErr, describeError(databaseErr))
+	}
+	return nil, brokerErr
+}
+
+type queueProgress struct{ done, total atomic.Int64 }
+
+// showProgressUntil calls s.Progress until the function wait has returned.
+func (s Search) showProgressUntil(wait func(), progress *queueProgress) {
+	finished := make(chan struct{})
+	go func() {
+		wait()
+		close(finished)
+	}()
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-finished:
+			return
+		case <-ticker.C:
+			if total := progress.total.Load(); total > 0 && s.Progress != nil {
+				s.Progress(int(progress.done.Load()), int(total))
+			}
+		}
+	}
+}
+
+// command returns a command line that lists something. The argument is a queue, a destination or "".
+func (s Search) command(verb, argument, flag, value string) string {
+	program := suggest.Program{Flags: commandline.Flags(s.Operator.Ladder())}
+	filter := suggest.Flag(flag, value)
+	switch {
+	case argument == "":
+		return program.Command(verb + " " + filter)
+	case strings.HasPrefix(argument, "-"): // no flag can follow the "--" before such an argument
+		return program.Command(verb+" "+filter, argument)
+	}
+	return program.Command(verb, argument) + " " + filter
+}
+
+// searchCommand returns the command line that searches one place for the text.
+func (s Search) searchCommand(verb, argument string) []string {
+	return []string{s.command(verb, argument, "--search", s.Text)}
+}

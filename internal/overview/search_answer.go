@@ -1,0 +1,132 @@
+package overview
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/internal/timersearch"
+)
+
+// An Answer is the result of a [Search], and the JSON of `ladder find`.
+type Answer struct {
+	Text  string `json:"text"`
+	Found bool   `json:"found"`
+	// Complete is true if no place has a gap.
+	Complete bool    `json:"complete"`
+	Places   []Place `json:"places"`
+	// NotSearched has a sentence for each place that is never searched, or is not configured. Such
+	// a place is no gap.
+	NotSearched []string `json:"not_searched"`
+}
+
+// A Place is a queue, or a part of the journal or of the database.
+type Place struct {
+	Kind PlaceKind `json:"kind"`
+	// Name is a queue or a destination. It is "" if the place stands for all of its kind.
+	Name    string `json:"name,omitempty"`
+	Matches int    `json:"matches"`
+	// Summary describes the matches, such as "2 failed in mailer: no such mailbox".
+	Summary string `json:"summary,omitempty"`
+	// Gap names the place, and says why it was not searched whole. Otherwise it is "".
+	Gap string `json:"gap,omitempty"`
+	// Commands show the matches, or search the place alone.
+	Commands []string `json:"commands,omitempty"`
+	// Keys are those of the matching timers or schedules, if a search of their keys would miss some.
+	Keys []string `json:"keys,omitempty"`
+	// Limited is as in an ops.FailedQueue. The page does not open such a queue.
+	Limited bool `json:"-"`
+}
+
+func (p Place) isWhole() bool { return p.Gap == "" }
+
+// A PlaceKind is a code in the JSON of `ladder find`.
+type PlaceKind string
+
+// The kinds of places. AllQueues and WholeJournal appear only as gaps.
+const (
+	FailedMessages  PlaceKind = "failed"
+	ParkedMessages  PlaceKind = "parked"
+	StoppedMessages PlaceKind = "stopped"
+	AllQueues       PlaceKind = "queues"
+
+	WaitingRetries PlaceKind = "retries"
+	History        PlaceKind = "history"
+	HeldKeys       PlaceKind = "held-keys"
+	WholeJournal   PlaceKind = "journal"
+
+	Timers    PlaceKind = timersearch.Timers
+	Outbox    PlaceKind = timersearch.Outbox
+	Schedules PlaceKind = timersearch.Schedules
+)
+
+var placeTitles = map[PlaceKind]string{
+	ParkedMessages:  "parked messages",
+	StoppedMessages: "stopped messages",
+	WaitingRetries:  "waiting retries",
+	History:         "history",
+	HeldKeys:        "held keys",
+	Timers:          "timers",
+	Outbox:          "the outbox",
+	Schedules:       "schedules",
+}
+
+const neverSearched = "Delayed messages and consumers' queues are never searched, because reading them would disturb them."
+
+// newAnswer joins the places of the parts.
+func newAnswer(text string, parts ...Answer) *Answer {
+	a := &Answer{Text: text, NotSearched: []string{neverSearched}}
+	for _, part := range parts {
+		a.Places = append(a.Places, part.Places...)
+		a.NotSearched = append(a.NotSearched, part.NotSearched...)
+	}
+	a.Found = len(a.Matches()) > 0
+	a.Complete = len(a.Gaps()) == 0
+	return a
+}
+
+// Matches returns the places that have the text.
+func (a *Answer) Matches() []Place {
+	return slices.DeleteFunc(slices.Clone(a.Places), func(p Place) bool { return p.Matches == 0 })
+}
+
+// Gaps returns the places that were not searched whole. Such a place can still have matches.
+func (a *Answer) Gaps() []Place { return slices.DeleteFunc(slices.Clone(a.Places), Place.isWhole) }
+
+// NoMatch returns a sentence that names the places that were searched whole and lack the text. It
+// returns "" if there are none.
+func (a *Answer) NoMatch() string {
+	var titles []string
+	var failedQueues int
+	failedTitle := "failed queue"
+	for _, p := range a.Places {
+		lacksText := p.Matches == 0 && p.isWhole()
+		switch {
+		case p.Kind == FailedMessages && lacksText:
+			failedQueues++
+		case p.Kind == FailedMessages:
+			failedTitle = "other failed queue"
+		case lacksText:
+			titles = append(titles, placeTitles[p.Kind])
+		}
+	}
+	if failedQueues > 0 {
+		titles = slices.Insert(titles, 0, humanize.Count(failedQueues, failedTitle))
+	}
+	if len(titles) == 0 {
+		return ""
+	}
+	return "No match in: " + strings.Join(titles, ", ") + "."
+}
+
+// describeError returns the reason of a gap.
+func describeError(err error) string { return commandline.WithoutPrefixes(err.Error()) }
+
+// andOthers returns a text such as ", and 2 other reasons", or "" if there is only one in total.
+func andOthers(total int, what string) string {
+	if total <= 1 {
+		return ""
+	}
+	return ", and " + humanize.Count(total-1, "other "+what)
+}

@@ -1,0 +1,94 @@
+package overview
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/timersearch"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+func newSearch(t *testing.T, text string, tables ...timersearch.Table) Search {
+	t.Helper()
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	o, err := ops.New(ops.Config{Ladder: l, Connection: &ladder.Connection{URLs: []string{"amqp://127.0.0.1:1"}}})
+	require.NoError(t, err)
+	searchTimers := func(context.Context, string) ([]timersearch.Table, error) { return tables, nil }
+	return Search{Operator: o, Text: text, SearchTimers: searchTimers}
+}
+
+func TestOnlyAWholeScanHasNoGap(t *testing.T) {
+	t.Parallel()
+	q := queueScan{expected: 5}
+	assert.Empty(t, q.findGap(ops.Scan{Read: 5}, nil))
+	assert.Empty(t, q.findGap(ops.Scan{Read: 6}, nil), "a message has arrived since the count")
+	assert.Equal(t, "refused", q.findGap(ops.Scan{Read: 5}, errors.New("ladder: refused")))
+	assert.Contains(t, q.findGap(ops.Scan{Read: 5, Shared: true}, nil), "another reader")
+	assert.Equal(t, "only 5 of its 6 messages were read", q.findGap(ops.Scan{Read: 5, Unread: 1}, nil))
+	assert.Contains(t, q.findGap(ops.Scan{Read: 4}, nil), "it had 5 messages a moment ago, but showed 4")
+	q.count(false, ops.ErrUnsearchable)
+	assert.Contains(t, q.findGap(ops.Scan{Read: 5}, nil), "could not be searched")
+}
+
+func TestAPlaceWithAGapIsNeverSaidToLackTheText(t *testing.T) {
+	t.Parallel()
+	answer := newAnswer("x", Answer{Places: []Place{
+		{Kind: FailedMessages, Name: "a.failed"},
+		{Kind: FailedMessages, Name: "b.failed", Gap: "b.failed: refused"},
+		{Kind: ParkedMessages, Gap: "parking: refused"},
+		{Kind: History, Matches: 1},
+		{Kind: Timers},
+	}})
+	assert.Equal(t, "No match in: 1 other failed queue, timers.", answer.NoMatch())
+	assert.True(t, answer.Found)
+	assert.False(t, answer.Complete)
+	assert.Empty(t, newAnswer("x", noQueueRead("refused")).NoMatch())
+}
+
+func TestTheSummaryOfAQueueNamesItsLargestGroup(t *testing.T) {
+	t.Parallel()
+	q := queueScan{Place: Place{Kind: FailedMessages, Name: "mailer.failed"}, groups: GroupSet{}}
+	for _, reason := range []string{"timeout", "no such mailbox", "no such mailbox", "refused"} {
+		q.count(true, nil)
+		q.groups.Add(FailedMessage(&ladder.Delivery{Failure: &ladder.Failure{Reason: reason}}))
+	}
+	q.summarize()
+	assert.Equal(t, "4 failed in mailer: no such mailbox, and 2 other reasons", q.Summary)
+}
+
+func TestTimersAreGroupedByDestination(t *testing.T) {
+	t.Parallel()
+	s := newSearch(t, "-ada",
+		timersearch.Table{Name: timersearch.Timers, IsCut: true, Rows: []timersearch.Row{
+			{Destination: "-odd", Key: "for-ada", KeyMatches: true},
+			{Destination: "mail", Key: "a b"},
+			{Destination: "mail", Key: "for-ada", KeyMatches: true},
+		}},
+		timersearch.Table{Name: timersearch.Outbox},
+		timersearch.Table{Name: timersearch.Schedules, Err: errors.New("ladder: no SELECT")},
+	)
+	answer, err := s.searchTimers(t.Context())
+	require.NoError(t, err)
+	assert.Equal(t, []Place{
+		{
+			Kind: Timers, Name: "-odd", Matches: 1,
+			Summary:  `1 timer for -odd: "for-ada"`,
+			Commands: []string{"ladder timers list --search=-ada -- -odd"},
+		},
+		{
+			Kind: Timers, Name: "mail", Matches: 2,
+			Summary:  `2 timers for mail: "a b", "for-ada"`,
+			Commands: []string{"ladder timers list mail --prefix 'a b'", "ladder timers list mail --prefix for-ada"},
+			Keys:     []string{"a b", "for-ada"},
+		},
+		{Kind: Timers, Gap: "timers: the search stopped after 3 matches. Search for a longer text."},
+		{Kind: Outbox},
+		{Kind: Schedules, Gap: "schedules: no SELECT"},
+	}, answer.Places)
+}
