@@ -51,7 +51,7 @@ func TestOnAPhoneInLightAndDark(t *testing.T) {
 	page := s.open("explain", true)
 	page.do(chromedp.EmulateViewport(340, 700))
 	for _, path := range []string{
-		"", "queue?name=" + long, "retrying", "history", "history?id=" + long, "failed", "parked", "findings", "explain",
+		"", "queue?name=" + long, "retrying", "history", "history?id=" + long, "failed", "parked", "findings", "explain", "find?text=" + long,
 		"messages?queue=" + long + ".failed", "messages?queue=" + l.ParkingQueue(),
 		"confirm?do=drop&queue=" + long + ".failed", "confirm?do=replay&queue=" + l.ParkingQueue(),
 		s.messageLinks(long + ".failed")[0], s.messageLinks(l.ParkingQueue())[0],

@@ -244,6 +244,7 @@ var pages = map[string]struct {
 	"prefix":    {title: "Cancel or move many timers", show: (*handler).showPrefix, redirect: (*handler).changeByPrefix, needsTimers: true, progress: askingDatabase},
 	"add":       {title: "Add timers", show: (*handler).showAddForm, redirect: (*handler).addTimers, needsTimers: true, progress: askingDatabase},
 	"schedules": {title: "Schedules", show: (*handler).showSchedules, redirect: (*handler).runNow, needsTimers: true, progress: askingDatabase},
+	"find":      {title: "Find", show: (*handler).showFind, progress: "Searching."},
 	"findings":  {title: "Findings", show: (*handler).showFindings},
 	"explain":   {title: "Explain a delay", show: (*handler).showExplain},
 }

@@ -1,0 +1,81 @@
+package ladderui
+
+import (
+	"context"
+	"fmt"
+	"html/template"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/inside"
+	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/internal/timersearch"
+)
+
+const (
+	findTimeout = 30 * time.Second
+	// findLockTimeout is long enough for another search to finish with a queue.
+	findLockTimeout = 5 * time.Second
+)
+
+type findPage struct {
+	Text   string
+	Answer *overview.Answer // nil if nothing was searched
+}
+
+// showFind searches all places for a text. Without a text, it shows only the form.
+func (h *handler) showFind(r *request) (_ any, err error) {
+	page := &findPage{Text: r.FormValue("text")}
+	if page.Text == "" {
+		return page, nil
+	}
+	search := overview.Search{
+		Operator:    h.Operator,
+		Text:        page.Text,
+		Timeout:     findTimeout,
+		ReadJournal: h.readJournal,
+		LockQueue: func(ctx context.Context, queue string) (func(), error) {
+			return h.queueLocks.lock(ctx, queue, findLockTimeout)
+		},
+		Progress: func(done, total int) {
+			r.writeProgress(fmt.Sprintf("Searched %s of %s.", humanize.Number(done), humanize.Count(total, "queue")))
+		},
+	}
+	if h.Timers != nil {
+		search.SearchTimers = func(ctx context.Context, text string) ([]timersearch.Table, error) {
+			return inside.Of(h.Timers).Search(ctx, h.Timers, h.Database, text)
+		}
+	}
+	page.Answer, err = search.Run(r.Context())
+	h.countsCache.invalidate() // queue lengths cached during the search miss its unacked messages
+	return page, err
+}
+
+// Link returns the URL of the list that shows a place's matches, or "" if the page has none.
+func (p *findPage) Link(place overview.Place) template.URL {
+	if len(place.Commands) == 0 || len(place.Keys) > 0 || place.Limited {
+		return ""
+	}
+	text := p.Answer.Text
+	switch place.Kind {
+	case overview.FailedMessages, overview.ParkedMessages:
+		return pageURL("messages", "queue", place.Name, "search", text)
+	case overview.WaitingRetries, overview.HeldKeys:
+		return pageURL("retrying", "queue", place.Name, "search", text)
+	case overview.History:
+		return pageURL("history", "search", text, "period", "week")
+	case overview.Timers, overview.Outbox, overview.Schedules:
+		return p.KeyLink(place, text)
+	default:
+		return ""
+	}
+}
+
+// KeyLink returns the URL of a destination's timers or schedules whose keys have the given text.
+func (*findPage) KeyLink(place overview.Place, key string) template.URL {
+	page := "timers"
+	if place.Kind == overview.Schedules {
+		page = "schedules"
+	}
+	return pageURL(page, "destination", place.Name, "search", key)
+}
