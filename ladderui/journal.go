@@ -1,6 +1,7 @@
 package ladderui
 
 import (
+	"cmp"
 	"fmt"
 	"html/template"
 	"iter"
@@ -8,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
@@ -80,6 +83,18 @@ type keyLink struct {
 // leads to all messages with the key.
 func (s noteSearch) KeyLink(key string) keyLink {
 	return keyLink{strconv.Quote(key), s.Link(s.Page, "for-key", strconv.Quote(key), "id", "")}
+}
+
+// FindLink returns the URL of the search in all places, for this search's ID, customer key or text.
+// It returns "" if this search has none of them.
+func (s noteSearch) FindLink() template.URL {
+	id := strings.TrimSpace(s.ID)
+	key := strings.TrimSpace(optional.OrZero(s.key))
+	text := cmp.Or(id, key, s.Text)
+	if text == "" {
+		return ""
+	}
+	return pageURL("find", "text", text)
 }
 
 func (s noteSearch) HasFilter() bool { return s.Queue+s.Group+s.ForKey+s.Text+s.ID != "" }
@@ -233,8 +248,34 @@ type historyPage struct {
 	TotalActions int
 	// Waiting is the pending retry of the selected message, or nil.
 	Waiting *ops.Note
+	// failedQueues are the failed queues that have messages and that the page can list.
+	failedQueues []string
+}
 
-	ScanCommand string
+// FailedLink returns the URL that shows the message of a note about a failure. A note does not name
+// the failed queue, which can have any name. So the URL leads to the search, unless the page can
+// list messages in the queue with the default name.
+func (p historyPage) FailedLink(n ops.Note) template.URL {
+	if name := ladder.FailedQueue(n.Queue); slices.Contains(p.failedQueues, name) {
+		return pageURL("messages", "queue", name, "search", n.MessageID)
+	}
+	return pageURL("find", "text", n.MessageID)
+}
+
+// listableFailedQueues returns the failed queues that have messages and that the page can list. It
+// returns nil if the broker does not answer, because a history is useful without these queues.
+func (h *handler) listableFailedQueues(r *request) (names []string) {
+	report, err := h.queueCountsForPage(r)
+	if err != nil {
+		return nil
+	}
+	for _, q := range h.queues(report, r.mayChange) {
+		isFailedQueue := q.ParkingLadder == nil
+		if isFailedQueue && q.readable() && q.mayHaveMessages() {
+			names = append(names, q.Name)
+		}
+	}
+	return names
 }
 
 // maxShownActions limits the actions on the page. The CSV download is not limited.
@@ -248,8 +289,12 @@ func (h *handler) showHistory(r *request) (any, error) {
 		return nil, err
 	}
 	j, err := h.readJournalForPage(r)
-	if j == nil {
+	if err != nil {
 		return nil, err
+	}
+	if j == nil {
+		r.write("other places", s)
+		return nil, nil //nolint:nilnil // the page is already written
 	}
 	page := historyPage{
 		noteList: noteList{Search: s},
@@ -262,7 +307,9 @@ func (h *handler) showHistory(r *request) (any, error) {
 	page.Actions = page.Actions[:min(len(page.Actions), maxShownActions)]
 	page.readNotes(s.history(j))
 	if s.ID != "" {
-		page.ScanCommand = h.delayedCommand("scan")
+		if slices.ContainsFunc(page.Notes, func(n ops.Note) bool { return n.Kind == ops.NoteFailed }) {
+			page.failedQueues = h.listableFailedQueues(r)
+		}
 		for n := range j.Retries(s.query()) {
 			page.Waiting = &n
 		}

@@ -155,6 +155,54 @@ func TestWhatHappenedToAMessageAndWhoReplayedIt(t *testing.T) {
 		`It was replayed by ann.*Attempt \d succeeded in billing`, eval[string](page, `document.querySelector(".timeline").innerText`))
 }
 
+func TestHistoryThatKnowsNothingPointsToTheSearch(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	const text = `<a> & "b"#`
+	check := func() {
+		for _, parameter := range []string{"id", "search", "for-key"} {
+			_, page := s.ask(http.MethodGet, "history?"+parameter+"="+url.QueryEscape(text), nil)
+			_, content, _ := strings.Cut(page, "<main")
+			assert.Equal(t, []string{"find?text=" + url.QueryEscape(text), "parked"}, found(content, `href="(find\?[^"]*|parked)"`), parameter)
+			assert.NotContains(t, content, "delayed scan")
+		}
+	}
+	check() // without a journal
+	s.withJournal()
+	check()
+}
+
+func TestHistoryLinksToAFailedMessage(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.withJournal()
+	const id = "order <17> & 18"
+	// The consumers of hooks and billing have a FailedQueue of another name, but billing.failed
+	// exists too.
+	queues := []string{"a&b", "hooks", "billing"}
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: "a&b"}, ops.ConsumerObjects{Queue: "billing"}))
+	s.store("a&b", 1, func(_ int, m *amqp.Publishing) { m.MessageId = id })
+	s.note(len(queues), func(i int) journal.Note {
+		return journal.Note{Kind: journal.Failed, Time: time.Now().UnixMilli(), Queue: queues[i], ID: id, Attempt: 1}
+	})
+	s.until(func(r *ops.Report) bool { return len(r.FailedQueues) == 2 && r.FailedQueues[0].Ready == 1 })
+	links := func() []string {
+		_, page := s.ask(http.MethodGet, "history?id="+url.QueryEscape(id), nil)
+		return found(page, `href="([^"]+)">the failed queue`)
+	}
+	list := "messages?queue=a%26b.failed&search=" + url.QueryEscape(id)
+	search := "find?text=" + url.QueryEscape(id)
+	assert.Equal(t, []string{list, search, search}, links())
+	_, page := s.ask(http.MethodGet, list, nil)
+	assert.Contains(t, page, "smtp: connection refused")
+
+	unmanaged, err := ops.New(ops.Config{Ladder: s.operator.Ladder(), Connection: fixture.Patient(s.url)})
+	require.NoError(t, err)
+	defer unmanaged.Close()
+	s.serve(unmanaged, nil)
+	assert.Equal(t, []string{search, search, search}, links(), "the page reads no queue without the management API")
+}
+
 func TestQueueThatHoldsBack(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
@@ -300,7 +348,6 @@ func TestStoppedQueueAndWaitingMessagesOnThePage(t *testing.T) {
 		"":                    `(?s)2 stopped messages.*stopped replay</code>.*No problems found.*<code>ladder [^<]*noted[^<]* delayed scan</code>`,
 		"waiting?period=hour": `2 stopped messages`,
 		"findings":            `2 stopped messages`,
-		"history?id=order-17": `It may still be waiting.*delayed scan</code>`,
 	} {
 		_, text := s.ask(http.MethodGet, path, nil)
 		assert.Regexp(t, want, text, path)

@@ -29,6 +29,17 @@ func (f filterFlags) isSet() bool {
 	return len(slices.Concat(f.MessageID, f.ForKey, f.Search, f.Except, f.Since, f.Until)) > 0
 }
 
+// suggestFind returns the `ladder find` command for the first ID, customer key or text of the
+// flags. If they have none, the command has a placeholder.
+func (f filterFlags) suggestFind() string {
+	for _, text := range slices.Concat(f.MessageID, f.ForKey, f.Search) {
+		if strings.TrimSpace(text) != "" {
+			return commandline.For("find", text)
+		}
+	}
+	return commandline.For("find", "TEXT")
+}
+
 // A filter selects the messages that meet all conditions. If ids is not empty, a message must also
 // have one of those IDs.
 type filter struct {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
@@ -25,6 +27,7 @@ type historyCommand struct {
 func (historyCommand) Help() string {
 	return `Lists failed and late attempts, the success after a retry, and what operators have done to a message, the oldest first.
 The journal has no note about a message that still waits for its first attempt, or that succeeds on time at that attempt.
+Nor does it note that a message is parked. "ladder find" also searches the parked messages.
 If there are more notes than --most, the command lists the latest.
 
 ` + needsJournalHelp + `
@@ -36,6 +39,7 @@ Examples:
 
 const noHistoryHint = `An identifier must be whole. For a part of one or for a customer use --search, and for a queue use --queue.
 A message has no notes if it still waits for its first attempt, or if that succeeded on time: ordinary successes are not noted.
+A message that was parked, because its destination was not bound, has no note about that.
 A message that waits for a held key may have none either: "ladder retries holds" lists these keys.
 The journal keeps notes for seven days by default, and for less if it is full. Consumers without Journal: true write none.`
 
@@ -47,7 +51,14 @@ func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 	}
 	request := journalRequest{rowsFlag: c.rowsFlag, filters: filterFlags(c.noteFilterFlags), queue: c.Queue}
 	request.filters.MessageID = slices.Concat(c.IDs, c.MessageID)
+	l, err := flags.ladder()
+	if err != nil {
+		return err
+	}
 	r, err := request.read(ctx, flags, parsed)
+	if errors.Is(err, ops.ErrNoJournal) {
+		return fmt.Errorf("%w\n%s", err, suggestOtherPlaces(l, request.filters))
+	}
 	if err != nil {
 		return err
 	}
@@ -81,13 +92,17 @@ func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 	}
 	if rows == 0 {
 		printProse(stdio.err, noHistoryHint)
-		if l, err := flags.ladder(); err == nil && l.StoppedQueue() != "" {
-			printProse(stdio.err, commandline.Complete("To see whether a message is still waiting, run `ladder delayed scan` with --message-id or --search.", l))
-		}
+		printProse(stdio.err, suggestOtherPlaces(l, request.filters))
 	}
 	reportOmittedRows(stdio.err, earlier, "earlier note")
 	r.reportGaps(stdio.err, r.countOverdue())
 	return nil
+}
+
+// suggestOtherPlaces says where to look for a message that the journal does not know.
+func suggestOtherPlaces(l *ladder.Ladder, filters filterFlags) string {
+	text := "To search for a message, run " + filters.suggestFind() + ". To see the parked messages, run `ladder parking list`."
+	return commandline.Complete(text, l)
 }
 
 var eventStyles = map[ops.NoteKind]style{ops.NoteFailed: bad, ops.NoteDropped: bad, ops.NoteSucceeded: good}

@@ -221,7 +221,7 @@ func TestListsFromTheJournal(t *testing.T) {
 		assert.Contains(t, r.err, overdue)
 		r = do("history ordinary")
 		assert.Equal(t, "No note matches.\n", r.out)
-		assert.Regexp(t, "(?s)ordinary successes are not noted.*seven days", r.err)
+		assert.Regexp(t, "(?s)ordinary successes are not noted.*parked.*seven days", r.err)
 	})
 	t.Run("actions", func(t *testing.T) {
 		t.Parallel()
@@ -278,8 +278,13 @@ func TestCommandsWithoutAJournal(t *testing.T) {
 	for _, line := range journalCommands {
 		for _, more := range []string{"--output=csv", "--management-url="} {
 			r := command(t, slices.Concat(flags, strings.Fields(line), []string{more})...)
-			assert.Equal(t, ran{exitUsage, "", "ladder: there is no journal for ladder.5x100ms: set Journal: true in the ladder.Config of its consumers; " +
-				"if they are passive, also run `ladder --unit 100ms --levels 5 --journal declare`\n"}, r, line)
+			want := "ladder: there is no journal for ladder.5x100ms: set Journal: true in the ladder.Config of its consumers; " +
+				"if they are passive, also run `ladder --unit 100ms --levels 5 --journal declare`\n"
+			if line == "history" {
+				want += "To search for a message, run `ladder --unit 100ms --levels 5 find TEXT`. " +
+					"To see the parked messages, run `ladder --unit 100ms --levels 5 parking list`.\n"
+			}
+			assert.Equal(t, ran{exitUsage, "", want}, r, line)
 		}
 	}
 	for want, arguments := range map[string][]string{
@@ -296,6 +301,30 @@ func TestCommandsWithoutAJournal(t *testing.T) {
 		assert.Contains(t, r.err, want)
 	}
 	assert.Contains(t, command(t, "retries", "--help").out, "stops waiting retries")
+}
+
+func TestHistoryThatKnowsNothingPointsToTheSearch(t *testing.T) {
+	t.Parallel()
+	flags, _ := at(t)
+	const program = "`ladder --unit 100ms --levels 5 "
+	check := func(code int) {
+		for want, arguments := range map[string][]string{
+			"find order-17`":           {"order-17", "order-18"},
+			"find order-19`":           {"--message-id", "order-19", "--search", "timeout"},
+			"find acme`":               {"--for-key", "acme"},
+			"find -- '-it'\\''s `a`'`": {"--search=-it's `a`"},
+			"find TEXT`":               {"--since", "1h"},
+		} {
+			r := command(t, slices.Concat(flags, []string{"history"}, arguments)...)
+			assert.Equal(t, code, r.code, r.err)
+			assert.Contains(t, r.err, program+want)
+			assert.Contains(t, r.err, program+"parking list`")
+			assert.NotContains(t, r.err, "delayed scan")
+		}
+	}
+	check(exitUsage) // without a journal
+	succeeding(t, flags)("declare --journal")
+	check(exitOK)
 }
 
 func TestGroupsNameTheOnlyCustomerWhoFails(t *testing.T) {
