@@ -30,7 +30,7 @@ func (c *failedListCommand) listQueues(ctx context.Context, flags *ladderFlags, 
 	case err != nil:
 		return err
 	case c.isSet():
-		return fmt.Errorf("%w: filters need a queue: name one, or leave them out to see which queues have failed messages", errUsage)
+		return c.refuseFilters(flags)
 	case flags.ManagementURL == "":
 		return fmt.Errorf("%w: name a queue, or set --management-url to see which queues have failed messages", errUsage)
 	}
@@ -67,6 +67,16 @@ func (c *failedListCommand) listQueues(ctx context.Context, flags *ladderFlags, 
 		printProse(stdio.err, "To see the messages, run "+commandline.Complete(commandline.For("failed list", counts[0].Queue), l)+".")
 	}
 	return cmp.Or(err, flags.failIfIncomplete(overview.CountFailed(report) == nil))
+}
+
+// refuseFilters returns the error for filters without a queue.
+func (c *failedListCommand) refuseFilters(flags *ladderFlags) error {
+	l, err := flags.ladder()
+	if err != nil {
+		return err
+	}
+	return fmt.Errorf("%w: filters need a queue: name one, or leave them out to see which queues have failed messages. To search all failed queues, run %s",
+		errUsage, commandline.Complete(c.suggestFind(), l))
 }
 
 func failedCountsSheet(w io.Writer, _ *time.Location) *sheet.Writer[failedCount] {

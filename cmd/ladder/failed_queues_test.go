@@ -26,3 +26,19 @@ func TestFailedListWithoutAQueueNamesTheQueues(t *testing.T) {
 		assert.Equal(t, exitUsage, s.do("failed", "list", wrong).code, wrong)
 	}
 }
+
+func TestFailedListWithoutAQueuePointsToTheSearch(t *testing.T) {
+	t.Parallel()
+	for filter, want := range map[string]string{
+		"--search=ann@example.com": "`ladder --name shop find 'ann@example.com'`",
+		"--search=-a b":            "`ladder --name shop find -- '-a b'`",
+		"--search= ":               "`ladder --name shop find TEXT`",
+		"--message-id=order-17":    "`ladder --name shop find order-17`",
+		"--since=1h":               "`ladder --name shop find TEXT`",
+	} {
+		r := command(t, "--name", "shop", "failed", "list", filter)
+		assert.Equal(t, exitUsage, r.code, filter)
+		assert.Contains(t, r.err, "filters need a queue")
+		assert.Contains(t, r.err, want)
+	}
+}
