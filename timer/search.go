@@ -104,7 +104,7 @@ func searchError(table string, err error) error {
 	)
 	switch {
 	case sqlState(err) == insufficientPrivilege:
-		return fmt.Errorf("ladder: the user lacks SELECT on %s, or USAGE on its schema", table)
+		return fmt.Errorf("ladder: the user lacks SELECT on %s or USAGE on its schema, or row-level security hides rows", table)
 	case sqlState(err) == queryCanceled, errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("ladder: the search of %s has timed out", table)
 	}
@@ -156,10 +156,11 @@ type beginner interface {
 }
 
 // searchSettingsSQL sets the timeout to $1 milliseconds, unless $1 is empty. It also turns off JIT,
-// because the planner overestimates the cost of the headers, which few rows reach.
+// because the planner overestimates the cost of the headers, which few rows reach. With
+// row_security off, a policy that would hide rows causes an error instead.
 const searchSettingsSQL = `
 SELECT set_config('statement_timeout', coalesce(nullif($1::text, ''), current_setting('statement_timeout')), true),
-    set_config('jit', 'off', true)`
+    set_config('jit', 'off', true), set_config('row_security', 'off', true)`
 
 // withSearchTimeout gives read its share of the time until the deadline of ctx. If db can begin a
 // transaction, the server enforces the timeout. That keeps the connection usable for the next

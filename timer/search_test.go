@@ -291,7 +291,7 @@ func TestSearchTakesAnyDBAndLeavesNoSetting(t *testing.T) {
 	_, err := conn.Exec(t.Context(), `SET default_transaction_read_only = on; SET statement_timeout = '7min'`)
 	require.NoError(t, err)
 	standard := stdlib.OpenDB(*s.pool.Config().ConnConfig)
-	defer standard.Close()
+	defer func() { _ = standard.Close() }()
 	const settings = `SELECT current_setting('statement_timeout') || current_setting('jit')`
 	for _, db := range []timer.DB{conn, s.openTx(), queryOnlyDB{s.pool}, timer.SQL(standard)} {
 		before := s.ask(db, settings)
@@ -313,6 +313,17 @@ func TestSearchNamesAMissingPermission(t *testing.T) {
 		require.ErrorContains(t, tables[2].Err, "SELECT on "+s.schema+".recurring")
 		require.Equal(t, []string{"outbox"}, foundKeys(tables))
 	}
+}
+
+func TestSearchNamesRowsThatAPolicyHides(t *testing.T) {
+	t.Parallel()
+	owner := newSite(t)
+	owner.fillEachTable()
+	owner.run(`ALTER TABLE ladder.timers ENABLE ROW LEVEL SECURITY`)
+	s := owner.asUser(`GRANT USAGE ON SCHEMA ladder TO shop`, `GRANT SELECT ON ladder.timers TO shop`)
+	tables, err := s.trySearch(t.Context(), s.pool, "needle")
+	require.NoError(t, err)
+	require.ErrorContains(t, tables[0].Err, "row-level security")
 }
 
 func TestSearchWithoutTablesOrDatabase(t *testing.T) {
@@ -338,6 +349,7 @@ func TestSearchWithoutTablesOrDatabase(t *testing.T) {
 func TestSearchReportsTimersInMemoryAsNotSearched(t *testing.T) {
 	t.Parallel()
 	laddertest.Run(t, newLadder(t), func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
 		timers := timertest.New(t, b, timer.Config{})
 		tables, err := inside.Of(timers).Search(t.Context(), timers, nil, "needle")
 		require.NoError(t, err)
