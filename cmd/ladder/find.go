@@ -22,8 +22,8 @@ type findCommand struct {
 }
 
 func (findCommand) Help() string {
-	return `Searches failed, parked and stopped messages as --search does, which needs --management-url. It also searches the journal's
-waiting retries, history and held keys. It never searches delayed messages or consumers' queues.
+	return `Searches failed, parked and stopped messages as --search does. That part needs --management-url. The command also searches
+the journal's waiting retries, history and held keys. It never searches delayed messages or consumers' queues.
 
 With --database, it searches the keys, identifiers, headers and bodies of timers, outbox rows and schedules. There it also finds
 the text as JSON encoders write it, but it ignores the case only of ASCII letters, and unpacks nothing.
@@ -40,7 +40,8 @@ Examples:
 }
 
 func (c *findCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
-	search := overview.Search{Text: c.Text, Timeout: cmp.Or(flags.Timeout, defaultTimeout)}
+	flags.Timeout = cmp.Or(flags.Timeout, defaultTimeout)
+	search := overview.Search{Text: c.Text, Timeout: flags.Timeout}
 	if err := search.Check(); err != nil {
 		return fmt.Errorf("%w: %w", errUsage, err)
 	}
@@ -104,7 +105,7 @@ func runWithProgress(ctx context.Context, search overview.Search, flags *ladderF
 	end := func() {}
 	search.Progress = func(done, total int) {
 		if show == nil {
-			show, end = startProgress(out, "searching "+pluralize(total, "queue")+", done:")
+			show, end = startProgress(out, "searching "+pluralize(total, "place")+", done:")
 		}
 		show(done)
 	}
@@ -131,9 +132,9 @@ func printAnswer(out io.Writer, answer *overview.Answer) {
 	case answer.Found:
 		fmt.Fprintln(out)
 	case answer.Complete:
-		printProse(out, "Nothing was found.")
+		printProse(out, "Nothing was found. The message may still be on its way, or may have been handled.")
 	default:
-		printWrapped(out, "", "", cell{text: "Nothing was found, but the message can be in a place that was not searched whole.", style: warn})
+		printWrapped(out, "", "", cell{text: "Nothing was found, but the message may be in a place that was not searched whole.", style: warn})
 	}
 	if sentence := answer.NoMatch(); sentence != "" {
 		printProse(out, sentence)

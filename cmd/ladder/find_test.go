@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -42,10 +43,11 @@ func newFindFixture(t *testing.T, flags ...string) findFixture {
 	return s
 }
 
-// fail stores count messages in a failed queue.
+// fail stores count messages in a failed queue. m.AppId can name the queue that they failed in.
 func (s findFixture) fail(queue, reason string, count int, m amqp.Publishing) {
 	s.Helper()
-	m.Headers = amqp.Table{ladder.HeaderFailureQueue: "mailer", ladder.HeaderFailureReason: reason}
+	source := cmp.Or(m.AppId, consumerQueueOf(queue))
+	m.Headers = amqp.Table{ladder.HeaderFailureQueue: source, ladder.HeaderFailureReason: reason}
 	var last *amqp.DeferredConfirmation
 	for range count {
 		var err error
@@ -125,15 +127,15 @@ func TestFindNamesEachPlaceOnTheBroker(t *testing.T) {
   ladder --queue-type classic --unit 100ms --levels 1 failed list mailer.failed --search 'ada@EXAMPLE.com'
 
 No match in: 1 other failed queue, parked messages, stopped messages, waiting retries, held keys, history.
-Delayed messages and consumers' queues are never searched, because reading them would disturb them.
-The journal has no bodies or headers, so a waiting retry is found only by its ID, key or error.
+Delayed messages and consumers' queues are never searched, because that would delay or reorder their messages.
+The journal has no bodies or headers, so a text that is only there finds no waiting retry and no history.
 No database is configured, so timers and schedules were not searched.
 `, r.out)
 
 	for _, c := range []struct{ text, summary, listed string }{
 		{"mail-1", "2 failed in mailer: no such mailbox\n", "Ada@example.com"},
-		{"cleo@", "1 parked for nowhere\n", "lost-1"},
-		{"stopped-0", "1 stopped for idle\n", "stopped-0"},
+		{"cleo@", "1 parked for destination nowhere\n", "lost-1"},
+		{"stopped-0", "1 stopped for destination idle\n", "stopped-0"},
 		{"teapot", "1 waiting for a retry in billing, due in ", "bill-1"},
 		{"bill-1", ": bill-1 retried in billing\n", "teapot"},
 		{"globex", "1 held key: \"globex\" in billing\n", "globex"},
@@ -141,7 +143,7 @@ No database is configured, so timers and schedules were not searched.
 		assert.Contains(t, s.follow(s.awaitAnswer(c.text, exitOK, c.summary)), c.listed)
 	}
 
-	r = s.awaitAnswer("never-sent", exitFindings, "Nothing was found.\nNo match in: 2 failed queues, parked")
+	r = s.awaitAnswer("never-sent", exitFindings, "or may have been handled.\nNo match in: 2 failed queues, parked")
 	assert.NotContains(t, r.out, "ladder ", "it recommends no command")
 
 	r = s.awaitAnswer(" mail-1 ", exitOK, `"complete": true`, "-o", "json")
@@ -190,18 +192,21 @@ func TestFindSearchesTheDatabase(t *testing.T) {
 	s.awaitAnswer("never-sent", exitFindings, "history, timers, the outbox, schedules.\n", flags...)
 
 	t.Run("without the broker", func(t *testing.T) {
+		t.Parallel()
 		r := s.withURL("amqp://user:hidden@127.0.0.1:1").find("jana@", append(flags, "--management-url=")...)
 		assert.Equal(t, exitOK, r.code, r.err)
 		assert.Contains(t, r.out, "Not searched whole:\n  failed, parked and stopped messages: ")
 		assert.NotContains(t, r.out, "hidden")
 	})
 	t.Run("without the database", func(t *testing.T) {
+		t.Parallel()
 		r := s.find("jana@", "--database", "postgres://user:hidden@127.0.0.1:1/shop")
 		assert.Equal(t, exitFailed, r.code, r.err)
 		assert.Contains(t, r.out, "\n  timers and schedules: the database cannot be reached")
 		assert.NotContains(t, r.out, "hidden")
 	})
 	t.Run("without a permission", func(t *testing.T) {
+		t.Parallel()
 		role := db.schema
 		db.exec("CREATE ROLE " + role + " ROLE CURRENT_USER")
 		t.Cleanup(func() {
@@ -225,7 +230,7 @@ func TestFindRefusesABadText(t *testing.T) {
 	t.Parallel()
 	for text, rule := range map[string]string{
 		"":                       "must not be empty",
-		" \t":                    "must not be empty",
+		strings.Repeat(" ", 2):   "must not be empty",
 		strings.Repeat("ü", 501): "has 1,002 bytes: must have at most 1,000",
 	} {
 		r := command(t, "--url", "amqp://127.0.0.1:1", "find", text)
@@ -250,7 +255,7 @@ func TestFindWithoutAnyServer(t *testing.T) {
 func TestFindReportsASecondReader(t *testing.T) {
 	t.Parallel()
 	for queueType, gap := range map[string]string{
-		"quorum":  "mailer.failed: another reader has some of its messages",
+		"quorum":  "mailer.failed: another reader may have some of its messages",
 		"classic": "mailer.failed: it had 1 message a moment ago, but showed 0",
 	} {
 		t.Run(queueType, func(t *testing.T) {
@@ -271,7 +276,7 @@ func TestFindReportsASecondReader(t *testing.T) {
 			assert.Contains(t, r.out, " failed list mailer.failed --search mail-1\n")
 			assert.NotContains(t, r.out, "2 failed queues")
 			if queueType == "quorum" { // the search has waited for the reader
-				assert.Contains(t, r.err, "searching 3 queues, done: ")
+				assert.Contains(t, r.err, "searching 5 places, done: ")
 			}
 
 			require.NoError(t, held.Nack(false, true))
@@ -317,9 +322,11 @@ func TestFindReportsAnUnknownFailedQueue(t *testing.T) {
 	l := fixture.MustLadder(t, ladder.Config{Levels: 1, Unit: 100 * time.Millisecond})
 	config := ladder.ConsumerConfig{Connection: fixture.Patient(s.address), Queue: "hooks", Destinations: []string{"hook"}, FailedQueue: "dead"}
 	fixture.Start(t, l, config, func(context.Context, *ladder.Delivery) error { return nil })
-	s.fail("dead", "gone", 1, amqp.Publishing{MessageId: "hook-1"})
-	_, err := s.ch.QueueDeclare("plain", true, false, false, false, nil)
-	require.NoError(t, err)
+	s.fail("dead", "gone", 1, amqp.Publishing{MessageId: "hook-1", AppId: "hooks"})
+	for _, queue := range []string{"plain", "dead.failed"} {
+		_, err := s.ch.QueueDeclare(queue, true, false, false, false, nil)
+		require.NoError(t, err)
+	}
 	s.do("bind plain audit") // without a Consumer, it has no failed messages
 
 	s.awaitOutput("status", "which failed queue belongs to hooks.")
@@ -327,22 +334,41 @@ func TestFindReportsAnUnknownFailedQueue(t *testing.T) {
 	assert.Contains(t, r.out, "--failed-queues")
 	s.awaitAnswer("hook-1", exitOK, "1 failed in dead: gone", "--failed-queues=dead")
 	s.awaitAnswer("never-sent", exitFindings, "No match in: 3 failed queues", "--failed-queues=dead")
-	s.awaitAnswer("never-sent", exitFailed, "its failed queue is unknown", "--failed-queues=mailer.failed")
-	s.awaitAnswer("never-sent", exitFailed, "daed: there is no such queue", "--failed-queues=dead,daed")
+	s.awaitAnswer("never-sent", exitFailed, "its failed queue is unknown", "--failed-queues=dead.failed")
+	s.awaitAnswer("never-sent", exitFailed, "typo: there is no such queue", "--failed-queues=dead,typo")
+}
+
+func TestFindReadsTheFailedQueueOfADeletedQueue(t *testing.T) {
+	t.Parallel()
+	s := newFindFixture(t)
+	arguments := amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": int64(1<<31 - 1)}
+	_, err := s.ch.QueueDeclare("retired.failed", true, false, false, false, arguments)
+	require.NoError(t, err)
+	s.fail("retired.failed", "gone", 1, amqp.Publishing{MessageId: "old-1"})
+	s.awaitAnswer("old-1", exitOK, "1 failed in retired: gone")
+
+	deliveries, err := s.ch.Consume("retired.failed", "", false, false, false, false, nil)
+	require.NoError(t, err)
+	fixture.Receive(t, deliveries)
+	s.awaitOutput("failed list", "No queue has failed messages.") // with a consumer, it seems to be in use
+	r := s.find("old-1")
+	assert.Equal(t, exitFailed, r.code)
+	assert.Contains(t, r.out, "\n  retired.failed: ")
 }
 
 func TestFindReportsWhatItCannotSee(t *testing.T) {
 	t.Parallel()
 	s := newFindFixture(t)
-	s.do("declare --name theirs")
-	s.awaitAnswer("x", exitFindings, "Other ladders were not searched: theirs.1x100ms.\n")
+	s.do("declare --name theirs --consumer audit=audit")
+	r := s.awaitAnswer("x", exitFindings, "Other ladders were not searched: theirs.1x100ms.\n")
+	assert.Contains(t, r.out, "not bound here were not searched: audit.failed. ")
 
-	r := s.awaitAnswer("x", exitFailed, "there is no ladder typo.1x100ms: check its name, unit and levels", "--name=typo")
+	r = s.awaitAnswer("x", exitFailed, "there is no ladder typo.1x100ms: check its name, unit and levels", "--name=typo")
 	assert.Contains(t, r.out, "Other ladders were not searched: ladder.1x100ms, theirs.1x100ms.\n")
 	assert.Contains(t, r.out, "The ladder has no journal")
 
 	s.fail("mailer.failed", "bad", 1, amqp.Publishing{ContentEncoding: "gzip", Body: []byte("\x1f\x8b broken")})
-	s.awaitAnswer("never-sent", exitFailed, "mailer.failed: the body of 1 message could not be searched")
+	s.awaitAnswer("never-sent", exitFailed, "mailer.failed: it has 1 message with a body that could not be searched")
 }
 
 // onASlowLine fills mailer.failed with more messages than a search can read over its connection.
@@ -369,7 +395,7 @@ func TestFindEndsAtItsTimeout(t *testing.T) {
 	s := newFindFixture(t)
 	_, err := s.ch.Consume("mailer.failed", "", false, false, false, false, nil) // a search waits five seconds for it
 	require.NoError(t, err)
-	s.awaitAnswer("never-sent", exitFailed, "mailer.failed: the time for the search was over\n", "--timeout=4s")
+	s.awaitAnswer("never-sent", exitFailed, "mailer.failed: the search ran out of time\n", "--timeout=4s")
 }
 
 func TestCtrlCDuringFindLosesNothing(t *testing.T) {
@@ -388,7 +414,7 @@ func TestCtrlCDuringFindLosesNothing(t *testing.T) {
 		go func() { ended <- process.Wait() }()
 		eventually(t, func() bool { return len(ended) > 0 || fixture.MessagesIn(t, s.ch, "mailer.failed") < count })
 		_ = process.Process.Signal(os.Interrupt)
-		<-ended
+		require.Error(t, <-ended)
 		fixture.WaitForCount(t, s.address, "mailer.failed", count)
 		return out.Len() == 0 && process.ProcessState.ExitCode() == exitFailed
 	})

@@ -18,7 +18,8 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// A Search looks for a text in every place that can be read without disturbing anybody.
+// A Search looks for a text in the failed, parked and stopped messages, in the journal, and in the
+// timers' tables.
 type Search struct {
 	Operator *ops.Operator
 	// Text is an ID, a customer key or any text. White space around it does not count.
@@ -33,7 +34,7 @@ type Search struct {
 	// LockQueue, if set, is called before a queue is read.
 	LockQueue func(ctx context.Context, queue string) (unlock func(), err error)
 	// Progress, if set, is called once a second during a long search, in the goroutine of Run. It
-	// gets the number of the queues that are done, and that of all queues.
+	// gets the number of finished places and the total. The journal and the database count as one each.
 	Progress func(done, total int)
 }
 
@@ -63,20 +64,30 @@ func (s Search) Run(ctx context.Context) (*Answer, error) {
 
 	var queues, journal, timers Answer
 	var brokerErr, databaseErr error
-	var progress queueProgress
+	var progress searchProgress
 	var wg sync.WaitGroup
-	wg.Go(func() { queues, brokerErr = s.searchQueues(limited, &progress) })
-	wg.Go(func() { journal = s.searchJournal(limited) })
-	wg.Go(func() { timers, databaseErr = s.searchTimers(limited) })
+	wg.Go(func() {
+		queues, brokerErr = s.searchQueues(limited, &progress)
+		progress.isPlanned.Store(true)
+	})
+	wg.Go(func() {
+		journal = s.searchJournal(limited)
+		progress.done.Add(1)
+	})
+	wg.Go(func() {
+		timers, databaseErr = s.searchTimers(limited)
+		progress.done.Add(1)
+	})
 	s.showProgressUntil(wg.Wait, &progress)
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
 
 	answer := newAnswer(s.Text, queues, journal, timers)
-	somethingAnswered := answer.Found || slices.ContainsFunc(answer.Places, Place.isWhole)
+	brokerAnswered := brokerErr == nil || slices.ContainsFunc(journal.Places, Place.isWhole)
+	databaseAnswered := s.SearchTimers != nil && databaseErr == nil
 	switch {
-	case brokerErr == nil || somethingAnswered:
+	case brokerAnswered || databaseAnswered:
 		return answer, nil
 	case databaseErr != nil:
 		return nil, fmt.Errorf("%w; %s", brokerErr, describeError(databaseErr))
@@ -84,10 +95,13 @@ func (s Search) Run(ctx context.Context) (*Answer, error) {
 	return nil, brokerErr
 }
 
-type queueProgress struct{ done, total atomic.Int64 }
+type searchProgress struct {
+	done, queues atomic.Int64
+	isPlanned    atomic.Bool // the number of queues is known
+}
 
 // showProgressUntil calls s.Progress until the function wait has returned.
-func (s Search) showProgressUntil(wait func(), progress *queueProgress) {
+func (s Search) showProgressUntil(wait func(), progress *searchProgress) {
 	finished := make(chan struct{})
 	go func() {
 		wait()
@@ -100,8 +114,9 @@ func (s Search) showProgressUntil(wait func(), progress *queueProgress) {
 		case <-finished:
 			return
 		case <-ticker.C:
-			if total := progress.total.Load(); total > 0 && s.Progress != nil {
-				s.Progress(int(progress.done.Load()), int(total))
+			const journalAndDatabase = 2
+			if s.Progress != nil && progress.isPlanned.Load() {
+				s.Progress(int(progress.done.Load()), int(progress.queues.Load())+journalAndDatabase)
 			}
 		}
 	}

@@ -72,7 +72,7 @@ var placeTitles = map[PlaceKind]string{
 	Schedules:       "schedules",
 }
 
-const neverSearched = "Delayed messages and consumers' queues are never searched, because reading them would disturb them."
+const neverSearched = "Delayed messages and consumers' queues are never searched, because that would delay or reorder their messages."
 
 // newAnswer joins the places of the parts.
 func newAnswer(text string, parts ...Answer) *Answer {

@@ -14,6 +14,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -22,22 +23,25 @@ const concurrentScans = 4
 
 // searchQueues searches the failed, parked and stopped messages. If the broker does not answer, it
 // returns the error and a gap.
-func (s Search) searchQueues(ctx context.Context, progress *queueProgress) (Answer, error) {
+func (s Search) searchQueues(ctx context.Context, progress *searchProgress) (Answer, error) {
 	found, err := inside.Of(s.Operator).Inventory(ctx, s.Operator)
 	if err != nil {
 		return noQueueRead(describeError(err)), err
 	}
 	report := found.Report
 	if report.FailedQueues == nil {
-		why := "no queue was read, because only the management API can rule out a delivery limit"
-		problem := cmp.Or(strings.Join(report.Unseen, "; "), "Set its URL with --management-url, or with ManagementURL in a program.")
-		return noQueueRead(why + ". " + problem), nil
+		why := "no queue was read, because only the management API can rule out a delivery limit. " +
+			"Check --management-url, or ManagementURL in a program."
+		if len(report.Unseen) > 0 {
+			why += " Not seen: " + strings.Join(report.Unseen, "; ")
+		}
+		return noQueueRead(why), nil
 	}
 	l := s.Operator.Ladder()
 	hasLevel := slices.ContainsFunc(report.Levels, func(level ops.Level) bool { return level.Exists })
 	if !hasLevel && len(report.Unseen) == 0 {
 		answer := noQueueRead("there is no ladder " + l.String() + ": check its name, unit and levels")
-		answer.NotSearched = otherLaddersNote(found.OtherLadders)
+		answer.NotSearched = describeOthers(found.OtherLadders, found.OtherFailedQueues)
 		return answer, nil
 	}
 
@@ -45,35 +49,53 @@ func (s Search) searchQueues(ctx context.Context, progress *queueProgress) (Answ
 	s.addStatistics(ctx, scans)
 	s.runScans(ctx, scans, progress)
 
-	answer := Answer{NotSearched: otherLaddersNote(found.OtherLadders)}
+	answer := Answer{NotSearched: describeOthers(found.OtherLadders, found.OtherFailedQueues)}
 	for _, scan := range scans {
+		if scan.Matches == 0 && scan.isWhole() {
+			scan.Commands = nil
+		}
 		answer.Places = append(answer.Places, scan.Place)
 	}
 	if found.Stopped == nil && l.StoppedQueue() != "" { // no message has ever been stopped
 		answer.Places = append(answer.Places, Place{Kind: StoppedMessages})
 	}
-	for _, name := range found.MissingFailedQueues {
+	for _, name := range found.WrongNames {
 		answer.Places = append(answer.Places, Place{Kind: FailedMessages, Name: name, Gap: name + ": there is no such queue"})
 	}
-	for _, queue := range found.UnknownFailedQueue {
-		gap := "the failed messages of " + queue + ": its failed queue is unknown. " +
-			"It was searched only if --failed-queues names it, or FailedQueues in a program."
-		answer.Places = append(answer.Places, Place{Kind: FailedMessages, Gap: gap})
-	}
+	answer.Places = append(answer.Places, unknownFailedQueues(found.WithoutFailedQueue, scans)...)
 	return answer, nil
+}
+
+// unknownFailedQueues returns a gap for each of the consumers' queues, unless a scan has read one
+// of its failed messages. Nothing else shows to whom a failed queue with another name belongs.
+func unknownFailedQueues(queues []string, scans []*queueScan) (gaps []Place) {
+	for _, queue := range queues {
+		if !slices.ContainsFunc(scans, func(scan *queueScan) bool { return scan.failedIn[queue] }) {
+			gap := "the failed messages of " + queue + ": its failed queue is unknown. " +
+				"That queue is searched only if you name it in --failed-queues, or in FailedQueues in a program."
+			gaps = append(gaps, Place{Kind: FailedMessages, Gap: gap})
+		}
+	}
+	return gaps
 }
 
 func noQueueRead(why string) Answer {
 	return Answer{Places: []Place{{Kind: AllQueues, Gap: "failed, parked and stopped messages: " + why}}}
 }
 
-func otherLaddersNote(names []string) []string {
+// describeOthers names the ladders and the failed queues that are not searched, because they are
+// not known to be ours.
+func describeOthers(ladders, failedQueues []string) (sentences []string) {
 	const maxNamed = 10
-	if len(names) == 0 {
-		return nil
+	list := func(names []string) string { return ListKeys(names[:min(len(names), maxNamed)], len(names)) }
+	if len(ladders) > 0 {
+		sentences = append(sentences, "Other ladders were not searched: "+list(ladders)+".")
 	}
-	named := names[:min(len(names), maxNamed)]
-	return []string{"Other ladders were not searched: " + ListKeys(named, len(names)) + "."}
+	if len(failedQueues) > 0 {
+		sentences = append(sentences, "The failed queues of queues that are not bound here were not searched: "+list(failedQueues)+
+			". To include one, name it in --failed-queues.")
+	}
+	return sentences
 }
 
 // planScans returns a scan for each queue. That includes the queues that seem empty, because
@@ -83,7 +105,8 @@ func (s Search) planScans(report *ops.Report, stopped *ops.FailedQueue) (scans [
 		scans = append(scans, &queueScan{
 			Place:       Place{Kind: kind, Name: q.Queue, Commands: commands, Limited: q.Limited},
 			filter:      ops.Filter{Text: s.Text},
-			expected:    max(q.Ready, q.Unacknowledged), // a requeued message can be in both counts
+			expected:    q.Ready + q.Unacknowledged,
+			mustNotCut:  q.Limited && !version.Before(report.Broker.Version, 4, 3, 0),
 			isUncounted: slices.Contains(report.Uncounted, q.Queue),
 		})
 	}
@@ -121,7 +144,7 @@ func (s Search) addStatistics(ctx context.Context, scans []*queueScan) {
 
 // runScans reads short queues first and empty ones last, so that a search that runs out of time has
 // covered as many of the likely places as it could.
-func (s Search) runScans(ctx context.Context, scans []*queueScan, progress *queueProgress) {
+func (s Search) runScans(ctx context.Context, scans []*queueScan, progress *searchProgress) {
 	var full, empty []*queueScan
 	for _, scan := range scans {
 		if scan.expected > 0 {
@@ -131,7 +154,8 @@ func (s Search) runScans(ctx context.Context, scans []*queueScan, progress *queu
 		}
 	}
 	slices.SortStableFunc(full, func(a, b *queueScan) int { return cmp.Compare(a.expected, b.expected) })
-	progress.total.Store(int64(len(scans)))
+	progress.queues.Store(int64(len(scans)))
+	progress.isPlanned.Store(true)
 	slots := make(chan struct{}, concurrentScans)
 	var wg sync.WaitGroup
 	for _, scan := range slices.Concat(full, empty) {
@@ -165,7 +189,7 @@ func (s Search) lockAndScan(ctx context.Context, scan *queueScan) string {
 	return scan.run(ctx, s.Operator)
 }
 
-const outOfTime = "the time for the search was over"
+const outOfTime = "the search ran out of time"
 
 // A queueScan searches one queue.
 type queueScan struct {
@@ -173,8 +197,12 @@ type queueScan struct {
 	filter      ops.Filter
 	expected    int64 // how many messages the queue had a moment ago
 	isUncounted bool
+	// mustNotCut is true if a lost connection counts against a delivery limit, although a requeue
+	// does not. That is so from RabbitMQ 4.3.
+	mustNotCut bool
 
-	groups       GroupSet // of the matches
+	groups       GroupSet        // of the matches
+	failedIn     map[string]bool // the consumers' queues of all messages that were read, up to MaxGroups
 	unsearchable int
 }
 
@@ -189,17 +217,17 @@ const (
 // run reads the queue, and returns why it was not searched whole, or "".
 //
 // When ctx ends or the time is over, run stops reading and requeues the messages. It cuts the
-// connection only if that takes too long, because RabbitMQ 4.3 counts a lost connection against a
-// delivery limit, but not a requeue. For that reason, maxHold never cuts off a limited queue.
+// connection only if that takes too long.
 func (q *queueScan) run(ctx context.Context, o *ops.Operator) string {
 	connected, cut := context.WithCancel(context.WithoutCancel(ctx))
 	defer cut()
 	reading, stopReading := context.WithCancel(ctx)
 	defer stopReading()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(requeueTime, cut) })()
+	stopWatching := context.AfterFunc(ctx, func() { time.AfterFunc(requeueTime, cut) })
+	defer stopWatching()
 	onFirstMessage := func() {
 		time.AfterFunc(maxHold-requeueTime, stopReading)
-		if !q.Limited {
+		if !q.mustNotCut {
 			time.AfterFunc(maxHold, cut)
 		}
 	}
@@ -214,7 +242,8 @@ func (q *queueScan) run(ctx context.Context, o *ops.Operator) string {
 	if wasStopped || wasCut {
 		return describeStop(seen, ctx.Err() != nil)
 	}
-	if q.Kind == ParkedMessages && errors.Is(err, ladder.ErrTopologyMissing) && o.Ladder().Config().Format != ladder.FormatLadder {
+	isOptional := q.Kind == ParkedMessages && o.Ladder().Config().Format != ladder.FormatLadder
+	if isOptional && errors.Is(err, ladder.ErrTopologyMissing) {
 		return "" // the ladders of other libraries need not have a parking queue
 	}
 	return q.findGap(seen, err)
@@ -222,6 +251,7 @@ func (q *queueScan) run(ctx context.Context, o *ops.Operator) string {
 
 func (q *queueScan) read(ctx context.Context, o *ops.Operator) (ops.Scan, error) {
 	q.groups = GroupSet{}
+	q.failedIn = map[string]bool{}
 	switch q.Kind {
 	case ParkedMessages:
 		return o.ScanParked(ctx, func(p ops.Parked) bool {
@@ -239,6 +269,9 @@ func (q *queueScan) read(ctx context.Context, o *ops.Operator) (ops.Scan, error)
 		})
 	default:
 		return o.ScanFailed(ctx, q.Name, func(d *ladder.Delivery) bool {
+			if d.Failure != nil && len(q.failedIn) < MaxGroups {
+				q.failedIn[d.Failure.Queue] = true
+			}
 			if q.count(q.filter.CheckFailed(d)) {
 				q.groups.Add(FailedMessage(d))
 			}
@@ -272,6 +305,9 @@ func (q *queueScan) summarize() {
 		q.Summary = fmt.Sprintf("%s failed in %s: %s%s", number, queue, label, andOthers(len(groups), "reason"))
 		return
 	}
+	if !strings.HasPrefix(label, exchangeLabel) {
+		label = "destination " + label
+	}
 	q.Summary = fmt.Sprintf("%s %s for %s%s", number, q.Kind, label, andOthers(len(groups), "destination"))
 }
 
@@ -296,14 +332,14 @@ func (q *queueScan) findGap(seen ops.Scan, err error) string {
 	case err != nil:
 		return describeError(err)
 	case seen.Shared:
-		return "another reader has some of its messages, or may have"
+		return "another reader may have some of its messages"
 	case seen.Unread > 0:
 		return describeUnread(seen)
 	case int64(seen.Read) < q.expected:
 		return fmt.Sprintf("it had %s a moment ago, but showed %s. Another reader has the rest, or has just removed them.",
 			humanize.Count(int(q.expected), "message"), humanize.Number(seen.Read))
 	case q.unsearchable > 0:
-		return "the body of " + humanize.Count(q.unsearchable, "message") + " could not be searched"
+		return "it has " + humanize.Count(q.unsearchable, "message") + " with a body that could not be searched"
 	}
 	return ""
 }

@@ -84,7 +84,7 @@ func TestTimersAreGroupedByDestination(t *testing.T) {
 		{
 			Kind: Timers, Name: "mail", Matches: 2,
 			Summary:  `2 timers for mail: "a b", "for-ada"`,
-			Commands: []string{"ladder timers list mail --prefix 'a b'", "ladder timers list mail --prefix for-ada"},
+			Commands: []string{"ladder timers list --most 1 mail --prefix 'a b'", "ladder timers list --most 1 mail --prefix for-ada"},
 			Keys:     []string{"a b", "for-ada"},
 		},
 		{Kind: Timers, Gap: "timers: the search stopped after 3 matches. Search for a longer text."},

@@ -50,7 +50,8 @@ func (s Search) placesOf(table timersearch.Table) (places []Place) {
 }
 
 // describeRows describes the matches of one destination. The lists of timers and schedules search
-// only keys, so a row with the text in its body needs a command of its own.
+// only keys, so a row with the text in its body needs a command of its own. Of the keys with a
+// prefix, the list begins with the prefix itself.
 func (s Search) describeRows(kind PlaceKind, rows []timersearch.Row) Place {
 	place := Place{
 		Kind:    kind,
@@ -71,7 +72,7 @@ func (s Search) describeRows(kind PlaceKind, rows []timersearch.Row) Place {
 	}
 	place.Keys = slices.Compact(place.Keys) // the outbox can have several rows with one key
 	for _, key := range place.Keys[:min(len(place.Keys), MaxNamedKeys)] {
-		place.Commands = append(place.Commands, s.command(verb, place.Name, "--prefix", key))
+		place.Commands = append(place.Commands, s.command(verb+" --most 1", place.Name, "--prefix", key))
 	}
 	return place
 }

@@ -19,9 +19,13 @@ import (
 // Failed describes the failed queues. A failed queue, such as "orders.failed", stores the messages
 // that the consumers of its source queue, "orders", have given up on.
 type Failed struct {
-	Queues    []FailedQueue   // sorted by name; nil without the management API
-	Abandoned map[string]bool // failed queues whose source queue does not exist
-	missing   []string        // names in Config.FailedQueues that do not exist
+	Queues     []FailedQueue   // sorted by name; nil without the management API
+	Abandoned  map[string]bool // failed queues whose source queue does not exist
+	WrongNames []string        // names in Config.FailedQueues that do not exist
+
+	// IgnoreCounts, if set before the snapshot is read, also lists the failed queues of unbound and
+	// deleted queues if they seem empty, have no statistics, or have a consumer.
+	IgnoreCounts bool
 
 	listed []management.Queue // all queues named "*.failed" that are not in Config.FailedQueues
 }
@@ -44,7 +48,7 @@ func readFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) e
 		switch {
 		case errors.Is(err, management.ErrNotFound):
 			s.Unchecked = append(s.Unchecked, "the failed queue "+name+": it does not exist")
-			s.Failed.missing = append(s.Failed.missing, name)
+			s.Failed.WrongNames = append(s.Failed.WrongNames, name)
 		case err != nil:
 			return err
 		default:
@@ -66,12 +70,33 @@ func readFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) e
 func (s *Snapshot) AllFailedQueues() []FailedQueue {
 	all := slices.Clone(s.Failed.Queues)
 	for _, q := range s.Failed.listed {
-		if _, isUnbound := s.Consumers.Unbound[q.Name]; isUnbound && q.Ready != nil {
-			all = append(all, FailedQueue{q.Name, *q.Ready, optional.OrZero(q.Unacknowledged), s.UnsafeToRead(q)})
+		_, isUnbound := s.Consumers.Unbound[q.Name]
+		isCounted := q.Ready != nil || s.Failed.IgnoreCounts
+		if isUnbound && isCounted {
+			all = append(all, FailedQueue{q.Name, optional.OrZero(q.Ready), optional.OrZero(q.Unacknowledged), s.UnsafeToRead(q)})
 		}
 	}
 	slices.SortFunc(all, func(a, b FailedQueue) int { return strings.Compare(a.Queue, b.Queue) })
 	return all
+}
+
+// UnrelatedFailedQueues returns the sorted names of the queues that are named like failed queues,
+// but are neither among [Snapshot.AllFailedQueues] nor consumers' queues of the ladder.
+func (s *Snapshot) UnrelatedFailedQueues() (names []string) {
+	related := map[string]bool{}
+	for _, q := range s.AllFailedQueues() {
+		related[q.Queue] = true
+	}
+	for _, q := range s.Consumers.Queues {
+		related[q.Name] = true
+	}
+	for _, q := range s.Failed.listed {
+		if !related[q.Name] {
+			names = append(names, q.Name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 // MissingFailedQueues returns the failed queues that should exist but do not. Each queue that gets
@@ -81,7 +106,7 @@ func (s *Snapshot) MissingFailedQueues(l *ladder.Ladder) []string {
 	for _, q := range s.Consumers.Queues {
 		named[entry.Of(l.String(), q.Name)] = q.Name
 	}
-	missing := slices.Clone(s.Failed.missing)
+	missing := slices.Clone(s.Failed.WrongNames)
 	for _, b := range s.Bindings[l.DeliveryExchange()] {
 		if b.DestinationType != string(ladder.ToQueue) || !entry.BindsRetries(b.Key) {
 			continue
@@ -111,7 +136,7 @@ func listFailedQueues(ctx context.Context, client *broker.Client, s *Snapshot) (
 	})
 	bindings := s.Bindings[client.Ladder.DeliveryExchange()]
 	sourceOf := s.SourceQueueFunc(client.Ladder)
-	if s.Failed.Abandoned, err = findAbandoned(ctx, client, queues, bindings, sourceOf); err != nil {
+	if s.Failed.Abandoned, err = s.findAbandoned(ctx, client, queues, bindings, sourceOf); err != nil {
 		return nil, err
 	}
 	bound := isBoundFunc(client.Ladder.String(), bindings)
@@ -138,19 +163,20 @@ func (s *Snapshot) SourceQueueFunc(l *ladder.Ladder) func(failed string) string 
 // findAbandoned returns the failed queues that may have messages and whose source queue does not
 // exist. A binding proves that a source queue exists. So findAbandoned asks the API for all queue
 // names only if some source queue is not bound.
-func findAbandoned(
+func (s *Snapshot) findAbandoned(
 	ctx context.Context, client *broker.Client, queues []management.Queue, bindings []management.Binding, sourceOf func(string) string,
 ) (map[string]bool, error) {
 	abandoned := map[string]bool{}
 	bound := isBoundFunc(client.Ladder.String(), bindings)
 	for _, q := range queues {
-		if bound(q.Name) || optional.OrZero(q.Consumers) > 0 {
+		if bound(q.Name) {
 			continue // the queue is in use
 		}
 		// Other software also names queues "*.failed". We recognize our queues by x-delivery-limit.
 		limit, _ := Integer(q.Arguments["x-delivery-limit"])
 		mayHaveMessages := q.Messages == nil || *q.Messages > 0
-		if limit == declare.NoDeliveryLimit && mayHaveMessages {
+		needsAttention := mayHaveMessages && optional.OrZero(q.Consumers) == 0
+		if limit == declare.NoDeliveryLimit && (needsAttention || s.Failed.IgnoreCounts) {
 			abandoned[q.Name] = true
 		}
 	}
