@@ -38,7 +38,7 @@ func (h *handler) showFind(r *request) (_ any, err error) {
 			return h.queueLocks.lock(ctx, queue, findLockTimeout)
 		},
 		Progress: func(done, total int) {
-			r.writeProgress(fmt.Sprintf("Searched %s of %s.", humanize.Number(done), humanize.Count(total, "queue")))
+			r.writeProgress(fmt.Sprintf("Searched %s of %s.", humanize.Number(done), humanize.Count(total, "place")))
 		},
 	}
 	if h.Timers != nil {
@@ -65,17 +65,29 @@ func (p *findPage) Link(place overview.Place) template.URL {
 	case overview.History:
 		return pageURL("history", "search", text, "period", "week")
 	case overview.Timers, overview.Outbox, overview.Schedules:
-		return p.KeyLink(place, text)
+		return pageURL(timerPageOf(place), "destination", place.Name, "search", text)
 	default:
 		return ""
 	}
 }
 
-// KeyLink returns the URL of a destination's timers or schedules whose keys have the given text.
-func (*findPage) KeyLink(place overview.Place, key string) template.URL {
-	page := "timers"
-	if place.Kind == overview.Schedules {
-		page = "schedules"
+// MessageLink returns the URL of a queue's only matching message, or "".
+func (p *findPage) MessageLink(place overview.Place) template.URL {
+	isListed := place.Kind == overview.FailedMessages || place.Kind == overview.ParkedMessages
+	if !isListed || place.Limited || place.Matches != 1 {
+		return ""
 	}
-	return pageURL(page, "destination", place.Name, "search", key)
+	return pageURL("message", "queue", place.Name, "search", p.Answer.Text)
+}
+
+// KeyLink returns the URL of the timer or schedule with exactly this key.
+func (*findPage) KeyLink(place overview.Place, key string) template.URL {
+	return pageURL(timerPageOf(place), "destination", place.Name, "only", key)
+}
+
+func timerPageOf(place overview.Place) string {
+	if place.Kind == overview.Schedules {
+		return "schedules"
+	}
+	return "timers"
 }

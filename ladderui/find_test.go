@@ -1,6 +1,7 @@
 package ladderui_test
 
 import (
+	"fmt"
 	"net/http"
 	"net/url"
 	"strings"
@@ -37,14 +38,15 @@ func TestAReaderFindsACustomersMessages(t *testing.T) {
 	s.fail("no such mailbox", "welcome, "+address, "welcome, somebody")
 	s.publish("nowhere", "invoice for "+address)
 	s.until(func(r *ops.Report) bool { return *r.Parking.Ready == 1 })
-	for key, body := range map[string]string{"trial:42": "reminder for " + address, "trial:43": "reminder for somebody"} {
+	for key, body := range map[string]string{"trial:42": "reminder for " + address, "trial:420": "reminder for somebody"} {
 		_, err := db.timers.Schedule(testwait.Context(t), db.pool, timer.Timer{Destination: "reminders", Key: key, Delay: time.Hour, Body: []byte(body)})
 		require.NoError(t, err)
 	}
 
 	for link, body := range map[string]string{
 		`//a[.="1 failed in mailer: no such mailbox"]`: "welcome, ",
-		`//a[.="1 parked for nowhere"]`:                "invoice for ",
+		`//a[.="1 parked for destination nowhere"]`:    "invoice for ",
+		`(//a[.="Open the message"])[1]`:               "welcome, ",
 		`//p[@class="keylinks"]/a`:                     "reminder for ",
 	} {
 		page := s.open("explain", false)
@@ -84,7 +86,7 @@ func TestFindOffersToSearchAGapAlone(t *testing.T) {
 		m.Body = []byte("\x1f\x8b broken")
 	})
 	page := s.open("find?text=never-sent", true)
-	page.sees("Nothing was found, but ", "the body of 1 message could not be searched", "failed list mailer.failed --search never-sent")
+	page.sees("Nothing was found, but ", "1 message with a body that could not be searched", "failed list mailer.failed --search never-sent")
 	page.click(`//a[.="Search it alone"]`)
 	page.sees("1 message could not be searched")
 }
@@ -100,4 +102,25 @@ func TestFindKeepsTextAsText(t *testing.T) {
 	status, page := s.ask(http.MethodGet, "find", nil)
 	assert.Equal(t, http.StatusOK, status)
 	assert.NotContains(t, page, "Nothing was found")
+}
+
+func TestAKeyOfASearchShowsNoOtherKeys(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	for i := range 150 { // more than a page, and due before the one that is wanted
+		s.schedule("reminders", fmt.Sprint("trial:1", i))
+	}
+	s.schedule("reminders", "trial:1")
+	s.claimed("reminders", "trial:1", 3, "infinity")
+	page := s.get("timers?destination=reminders&only=trial:1")
+	contains(t, page, "2 timers", `Only the key "trial:1"`)
+	assert.NotContains(t, page, "trial:10")
+
+	for _, key := range []string{"digest:1", "digest:10"} {
+		_, err := s.timers.Repeat(testwait.Context(t), s.pool, timer.Recurring{Destination: "reports", Key: key, Cron: "0 3 * * *"})
+		require.NoError(t, err)
+	}
+	page = s.get("schedules?destination=reports&only=digest:1")
+	contains(t, page, "0 3 * * *")
+	assert.NotContains(t, page, "digest:10")
 }

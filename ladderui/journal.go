@@ -257,7 +257,7 @@ type historyPage struct {
 // list messages in the queue with the default name.
 func (p historyPage) FailedLink(n ops.Note) template.URL {
 	if name := ladder.FailedQueue(n.Queue); slices.Contains(p.failedQueues, name) {
-		return pageURL("messages", "queue", name, "search", n.MessageID)
+		return pageURL("message", "queue", name, "message-id", n.MessageID)
 	}
 	return pageURL("find", "text", n.MessageID)
 }

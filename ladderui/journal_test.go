@@ -181,20 +181,22 @@ func TestHistoryLinksToAFailedMessage(t *testing.T) {
 	// exists too.
 	queues := []string{"a&b", "hooks", "billing"}
 	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: "a&b"}, ops.ConsumerObjects{Queue: "billing"}))
-	s.store("a&b", 1, func(_ int, m *amqp.Publishing) { m.MessageId = id })
+	s.store("a&b", 2, func(i int, m *amqp.Publishing) { m.MessageId = []string{id + "0", id}[i] })
 	s.note(len(queues), func(i int) journal.Note {
 		return journal.Note{Kind: journal.Failed, Time: time.Now().UnixMilli(), Queue: queues[i], ID: id, Attempt: 1}
 	})
-	s.until(func(r *ops.Report) bool { return len(r.FailedQueues) == 2 && r.FailedQueues[0].Ready == 1 })
+	s.until(func(r *ops.Report) bool { return len(r.FailedQueues) == 2 && r.FailedQueues[0].Ready == 2 })
 	links := func() []string {
 		_, page := s.ask(http.MethodGet, "history?id="+url.QueryEscape(id), nil)
 		return found(page, `href="([^"]+)">the failed queue`)
 	}
-	list := "messages?queue=a%26b.failed&search=" + url.QueryEscape(id)
+	message := "message?message-id=" + url.QueryEscape(id) + "&queue=a%26b.failed"
 	search := "find?text=" + url.QueryEscape(id)
-	assert.Equal(t, []string{list, search, search}, links())
-	_, page := s.ask(http.MethodGet, list, nil)
-	assert.Contains(t, page, "smtp: connection refused")
+	assert.Equal(t, []string{message, search, search}, links())
+	_, page := s.ask(http.MethodGet, message, nil)
+	assert.Contains(t, page, "<h1>Message order &lt;17&gt; &amp; 18</h1>")
+	_, page = s.ask(http.MethodPost, message, url.Values{"body": {"corrected"}})
+	assert.Contains(t, page, "this message is not in", "a correction needs the exact message")
 
 	unmanaged, err := ops.New(ops.Config{Ladder: s.operator.Ladder(), Connection: fixture.Patient(s.url)})
 	require.NoError(t, err)

@@ -2,6 +2,7 @@ package ladderui
 
 import (
 	"html/template"
+	"slices"
 	"strings"
 
 	"github.com/rabbitladder/ladder/timer"
@@ -14,6 +15,7 @@ const keysPerPage = 100
 type listing struct {
 	Destinations               []string
 	Destination, Search        string // Destination is "" for all
+	OnlyKey                    string // selects exactly this key of Destination, instead of Search
 	Unsendable, Stopped        bool
 	Since, Until, Zone         string // the user's input; used only for timers
 	MayChange                  bool
@@ -30,6 +32,7 @@ func newListing(r *request, page string) listing {
 		Stopped:          page == "schedules" && isOn(query.Get("stopped")),
 		Destination:      query.Get("destination"),
 		Search:           strings.TrimSpace(query.Get("search")),
+		OnlyKey:          query.Get("only"),
 		MayChange:        r.mayChange,
 		pageName:         page,
 		afterDestination: query.Get("from"),
@@ -45,7 +48,7 @@ func newListing(r *request, page string) listing {
 // Link returns the URL of this page. The arguments are name-value pairs of parameters to change.
 func (l *listing) Link(changes ...string) template.URL {
 	cursor := []string{"from", l.afterDestination, "after", l.afterKey, "due", l.afterDue, "id", l.afterID}
-	return l.First(append(cursor, changes...)...)
+	return l.First(slices.Concat(cursor, []string{"only", l.OnlyKey}, changes)...)
 }
 
 // First is like Link, but returns the URL of the list's first page.

@@ -88,10 +88,11 @@ func (h *handler) fillMessagePage(r *request, page *messagePage) (err error) {
 	if page.Selection, err = parseSelection(r); err != nil {
 		return err
 	}
-	m, err := h.findMessage(r.Context(), r, page.Queue, page.Key)
+	m, err := h.findRequestedMessage(r, page)
 	if err != nil {
 		return err
 	}
+	page.Key = m.Key
 	page.setMessage(m)
 	if !h.lacksJournal() {
 		page.HistoryLink = m.HistoryLink()
@@ -106,13 +107,34 @@ func (h *handler) fillMessagePage(r *request, page *messagePage) (err error) {
 	return nil
 }
 
-func (h *handler) findMessage(ctx context.Context, r *request, q queue, wanted messageKey) (found *message, err error) {
+// findRequestedMessage returns the message with the page's key. Links from the history and from a
+// search can't know that key, so they get the first message with their message ID or their search.
+// A correction always needs the key.
+func (h *handler) findRequestedMessage(r *request, page *messagePage) (*message, error) {
+	ctx := r.Context()
+	needsKey := r.isPost() || r.Form.Has("id")
+	messageID := r.FormValue("message-id")
+	switch {
+	case !needsKey && messageID != "":
+		return h.findFirst(ctx, r, page.Queue, selection{}, func(m message) bool { return m.MessageID == messageID })
+	case !needsKey && page.Selection.HasFilter():
+		return h.findFirst(ctx, r, page.Queue, page.Selection, func(message) bool { return true })
+	}
+	return h.findMessage(ctx, r, page.Queue, page.Key)
+}
+
+func (h *handler) findMessage(ctx context.Context, r *request, q queue, wanted messageKey) (*message, error) {
+	return h.findFirst(ctx, r, q, selection{}, func(m message) bool { return m.Key == wanted })
+}
+
+// findFirst returns the first wanted message of a selection.
+func (h *handler) findFirst(ctx context.Context, r *request, q queue, among selection, isWanted func(message) bool) (found *message, err error) {
 	read := 0
 	progress := r.progressCounter("Read")
-	_, err = q.scan(ctx, h.Operator, selection{}, func(m message, _ bool) bool {
+	_, err = q.scan(ctx, h.Operator, among, func(m message, selected bool) bool {
 		read++
 		progress(read)
-		if m.Key == wanted {
+		if selected && isWanted(m) {
 			found = &m
 		}
 		return found == nil

@@ -73,7 +73,7 @@ func TestMessagePageFollowsTheCommand(t *testing.T) {
 		_, rest, _ = strings.Cut(rest, want)
 	}
 	assert.NotContains(t, rest, "Replay corrected message", "the form is closed")
-	assert.Equal(t, stored, eval[string](page, `document.querySelector("textarea").value`))
+	assert.Equal(t, stored, eval[string](page, `document.querySelector("textarea").value`)) //nolint:testifylint // the bytes must be equal
 
 	page.click(`//a[.="Replay…"]`)
 	page.confirm("Replay 1 message", "1 message replayed.")

@@ -58,8 +58,12 @@ func (h *handler) listSchedules(ctx context.Context, page *schedulePage) (err er
 		}
 	}
 	return page.fill(func(destination string, options timer.ListOptions) (keys []string, err error) {
+		options.Prefix = page.OnlyKey
 		entries, err := h.Timers.Schedules(ctx, h.Database, destination, options)
 		for _, e := range entries {
+			if page.OnlyKey != "" && e.Key != page.OnlyKey {
+				continue
+			}
 			page.Schedules = append(page.Schedules, listedSchedule{e, destination})
 			keys = append(keys, e.Key)
 		}

@@ -65,6 +65,9 @@ func (h *handler) showTimers(r *request) (_ any, err error) {
 		return nil, err
 	}
 	now, err := page.selectPeriod(r.URL.Query().Get("period"))
+	if err == nil && page.OnlyKey != "" {
+		return page, h.listTimersWithKey(ctx, page)
+	}
 	if err == nil {
 		err = h.listTimers(ctx, page)
 	}
@@ -103,6 +106,33 @@ func (h *handler) listTimers(ctx context.Context, page *timerPage) error {
 	for _, e := range entries {
 		page.Timers = append(page.Timers, listedTimer{e})
 	}
+	return nil
+}
+
+// listTimersWithKey loads the timers that have exactly the key page.OnlyKey. A timer.Filter can
+// select only a prefix, but among the timers with one due time, the shortest key comes first.
+func (h *handler) listTimersWithKey(ctx context.Context, page *timerPage) error {
+	wanted, err := h.timersWithKey(ctx, page.Destination, page.OnlyKey)
+	if err != nil {
+		return err
+	}
+	for _, e := range wanted {
+		filter := timer.Filter{
+			Destination: page.Destination,
+			Prefix:      e.Key,
+			Since:       e.Due,
+			Until:       e.Due.Add(time.Microsecond),
+		}
+		entries, err := h.Timers.ListDue(ctx, h.Database, filter, timer.DueOptions{Limit: len(wanted), BodyBytes: timerPreviewBytes})
+		if err != nil {
+			return err
+		}
+		if i := slices.IndexFunc(entries, func(found timer.DueEntry) bool { return found.MessageID == e.MessageID }); i >= 0 {
+			page.Timers = append(page.Timers, listedTimer{entries[i]})
+		}
+	}
+	page.Total = len(page.Timers)
+	page.Loaded = true
 	return nil
 }
 
