@@ -128,7 +128,7 @@ func TestFindNamesEachPlaceOnTheBroker(t *testing.T) {
 
 No match in: 1 other failed queue, parked messages, stopped messages, waiting retries, held keys, history.
 Delayed messages and consumers' queues are never searched, because that would delay or reorder their messages.
-The journal has no bodies or headers, so a text that is only there finds no waiting retry and no history.
+The journal has no bodies or headers, so it knows a message only by its ID, key, error, queue and destination.
 No database is configured, so timers and schedules were not searched.
 `, r.out)
 
@@ -361,7 +361,7 @@ func TestFindReportsWhatItCannotSee(t *testing.T) {
 	s := newFindFixture(t)
 	s.do("declare --name theirs --consumer audit=audit")
 	r := s.awaitAnswer("x", exitFindings, "Other ladders were not searched: theirs.1x100ms.\n")
-	assert.Contains(t, r.out, "not bound here were not searched: audit.failed. ")
+	assert.Contains(t, r.out, "ties to this ladder were not searched: audit.failed. ")
 
 	r = s.awaitAnswer("x", exitFailed, "there is no ladder typo.1x100ms: check its name, unit and levels", "--name=typo")
 	assert.Contains(t, r.out, "Other ladders were not searched: ladder.1x100ms, theirs.1x100ms.\n")

@@ -86,13 +86,13 @@ func noQueueRead(why string) Answer {
 // describeOthers names the ladders and the failed queues that are not searched, because they are
 // not known to be ours.
 func describeOthers(ladders, failedQueues []string) (sentences []string) {
-	const maxNamed = 10
+	const maxNamed = 5
 	list := func(names []string) string { return ListKeys(names[:min(len(names), maxNamed)], len(names)) }
 	if len(ladders) > 0 {
 		sentences = append(sentences, "Other ladders were not searched: "+list(ladders)+".")
 	}
 	if len(failedQueues) > 0 {
-		sentences = append(sentences, "The failed queues of queues that are not bound here were not searched: "+list(failedQueues)+
+		sentences = append(sentences, "Failed queues that nothing ties to this ladder were not searched: "+list(failedQueues)+
 			". To include one, name it in --failed-queues.")
 	}
 	return sentences
