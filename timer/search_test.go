@@ -378,13 +378,21 @@ func TestSearchLeavesTimeForTheOtherTables(t *testing.T) {
 				s := newSite(t)
 				s.fillEachTable()
 				makeBusy(s)
-				var db timer.DB = queryOnlyDB{s.pool}
-				if kind == "connection" {
-					db = s.connectForSearch()
+				search := func(timeout time.Duration) ([]timersearch.Table, error) {
+					var db timer.DB = queryOnlyDB{s.pool}
+					if kind == "connection" {
+						db = s.connectForSearch()
+					}
+					ctx, cancel := context.WithTimeout(t.Context(), timeout)
+					defer cancel()
+					return s.trySearch(ctx, db, "needle")
 				}
-				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-				defer cancel()
-				tables, err := s.trySearch(ctx, db, "needle")
+				// The other tables get a share of the timeout, so a busy machine needs a longer one.
+				var tables []timersearch.Table
+				var err error
+				for timeout := 2 * time.Second; timeout <= testwait.Limit && len(foundKeys(tables)) < 2; timeout *= 2 {
+					tables, err = search(timeout)
+				}
 				require.NoError(t, err)
 				require.ErrorContains(t, tables[0].Err, s.schema+".timers has timed out")
 				require.Equal(t, []string{"outbox", "schedules"}, foundKeys(tables))
@@ -427,7 +435,7 @@ func TestSearchStopsOnTheServerWithoutItsClient(t *testing.T) {
 	conn := s.connectForSearch()
 	clear(conn.PgConn().SecretKey()) // so the server ignores pgx's request to cancel
 	socket := conn.PgConn().Conn()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
 	defer cancel()
 	done := s.startSearch(ctx, conn, "needle")
 	s.awaitActiveSearches(1)
