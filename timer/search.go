@@ -150,8 +150,8 @@ func (t *Timers) searchTable(ctx context.Context, db DB, searched searchedTable,
 	return table, nil
 }
 
-// A beginner is a DB of pgx. If it is a transaction, Begin makes a savepoint.
-type beginner interface {
+// A transactionStarter is a DB of pgx. If it is a transaction, Begin makes a savepoint.
+type transactionStarter interface {
 	Begin(ctx context.Context) (pgx.Tx, error)
 }
 
@@ -169,7 +169,7 @@ func withSearchTimeout(ctx context.Context, db DB, read func(context.Context, DB
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	handle, canBegin := db.(beginner)
+	handle, canBegin := db.(transactionStarter)
 	if !canBegin {
 		if timeout, ok := searchTimeout(ctx); ok {
 			var cancel context.CancelFunc
@@ -321,7 +321,16 @@ func searchPattern(text string) string {
 }
 
 // shortEscapes has the characters that JSON can write as a backslash and one other character.
-var shortEscapes = map[rune]string{'"': `"`, '/': `/`, '\\': backslashPattern, '\b': `b`, '\f': `f`, '\n': `n`, '\r': `r`, '\t': `t`}
+var shortEscapes = map[rune]string{
+	'"':  `"`,
+	'/':  `/`,
+	'\\': backslashPattern,
+	'\b': `b`,
+	'\f': `f`,
+	'\n': `n`,
+	'\r': `r`,
+	'\t': `t`,
+}
 
 // jsonRunePattern matches each way to write r in a JSON string. Encoders differ in the characters
 // that they escape, so each character has its own alternatives.
