@@ -89,7 +89,7 @@ func describeOthers(ladders, failedQueues []string) (sentences []string) {
 	}
 	if len(failedQueues) > 0 {
 		sentences = append(sentences, "Failed queues that nothing ties to this ladder were not searched: "+list(failedQueues)+
-			". To include one, name it in --failed-queues.")
+			". If one of them is yours, and no consumer works on it, name it in --failed-queues.")
 	}
 	return sentences
 }
