@@ -1,0 +1,61 @@
+package ladderui
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/inside"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// queueCounts returns a report with the queues' lengths. The report is cached for a second, so that
+// the load on the broker does not grow with the number of open pages.
+func (h *handler) queueCounts(ctx context.Context) (*ops.Report, error) {
+	return h.askBroker(ctx, h.glance)
+}
+
+func (h *handler) glance(ctx context.Context) (*ops.Report, error) {
+	unlock, err := h.taskLocks.lock(ctx, "glance", lockTimeout)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	return h.countsCache.getFresh(ctx, func(ctx context.Context) (*ops.Report, error) {
+		report, err := h.Operator.Glance(ctx)
+		if err != nil {
+			return nil, err
+		}
+		h.lastReport.Store(report)
+		return report, nil
+	})
+}
+
+// queueCountsForPage calls queueCounts, and saves the report in r so that the page header shows the
+// same numbers as the content.
+func (h *handler) queueCountsForPage(r *request) (report *ops.Report, err error) {
+	r.runWithProgress("Asking the broker.", func() { report, err = h.queueCounts(r.Context()) })
+	r.brokerReport = report
+	return report, err
+}
+
+// brokerTimeout limits the whole wait for a report, including the wait for other requests. Users
+// with a slow broker get more time by raising the DialTimeout.
+func (h *handler) brokerTimeout() time.Duration {
+	dial := inside.Of(h.Operator).DialTimeout(h.Operator)
+	return max(15*time.Second, dial+dial/2)
+}
+
+// askBroker gives the function ask a budget of brokerTimeout.
+func (h *handler) askBroker(ctx context.Context, ask func(context.Context) (*ops.Report, error)) (*ops.Report, error) {
+	ctx, cancel := deadline.WithBudget(ctx, h.brokerTimeout())
+	defer cancel()
+	report, err := ask(ctx)
+	if errors.As(err, new(deadline.Error)) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) {
+		err = fmt.Errorf("the broker has not answered in time: %w", err)
+	}
+	return report, err
+}
