@@ -11,6 +11,7 @@ import (
 type cache[T any] struct {
 	mu            sync.Mutex
 	last, loading *cacheEntry[T]
+	minAge        time.Duration // get reuses a value for at least this long
 }
 
 type cacheEntry[T any] struct {
@@ -75,7 +76,7 @@ func (c *cache[T]) pickEntry(ctx context.Context, tasks *backgroundTasks, maxAge
 		}
 		// Reuse a value for four times as long as it took to load. However often a page polls, at
 		// most a fifth of the time is then spent loading.
-		if c.last.err == nil && age < min(4*took, maxAge) {
+		if c.last.err == nil && age < max(c.minAge, min(4*took, maxAge)) {
 			return c.last
 		}
 	}
@@ -100,6 +101,18 @@ func (c *cache[T]) fill(ctx context.Context, entry *cacheEntry[T], load func(con
 		c.last = entry
 		c.loading = nil
 	}
+}
+
+// set stores a value that was loaded elsewhere, and discards the result of a running load.
+func (c *cache[T]) set(value T) {
+	entry := newCacheEntry[T]()
+	entry.value = value
+	entry.finishedAt = entry.startedAt
+	close(entry.ready)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.last = entry
+	c.loading = nil
 }
 
 // invalidate discards the cached result, and also the result of a load that is still running.

@@ -29,9 +29,20 @@ func (h *handler) glance(ctx context.Context) (*ops.Report, error) {
 		if err != nil {
 			return nil, err
 		}
-		h.lastReport.Store(report)
+		h.rememberReport(report)
 		return report, nil
 	})
+}
+
+// A datedReport is a report with the time of its arrival, by this machine's clock.
+type datedReport struct {
+	report *ops.Report
+	at     time.Time
+}
+
+// rememberReport keeps a report for the headers of later pages.
+func (h *handler) rememberReport(report *ops.Report) {
+	h.lastReport.Store(report)
 }
 
 // queueCountsForPage calls queueCounts, and saves the report in r so that the page header shows the

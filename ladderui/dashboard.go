@@ -17,8 +17,8 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// A dashboard holds the totals, charts and queue table of the overview, which page.js refreshes.
-// Building a dashboard reads no messages from queues.
+// A dashboard holds the totals, charts and queue table of the overview. Building a dashboard reads
+// no messages from queues.
 type dashboard struct {
 	*overview.Overview
 	extras
@@ -177,7 +177,7 @@ func (b *dashboard) MostTroubled() []queueRow {
 type queueRow struct {
 	overview.Queue
 	Name string
-	ID   string // HTML id of the row, by which page.js refreshes it
+	ID   string // HTML id of the row, by which a renewal finds it
 }
 
 func newQueueRows(queues []overview.Queue) (rows []queueRow) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/ops"
 	"github.com/rabbitladder/ladder/timer"
@@ -16,7 +17,14 @@ type findingsPage struct {
 	Findings      []finding
 	More          int // number of findings that are not shown
 	Notes, Unseen []string
-	Stranded      string // one of Notes
+	Stranded      string    // one of Notes
+	InspectedAt   time.Time // when this replica last read messages for its findings; can be zero
+}
+
+// IsOutdated reports whether a finding is from an inspection that renewals can't repeat, and that
+// is older than their surveys.
+func (p findingsPage) IsOutdated(f finding) bool {
+	return needsInspection(f.Finding) && time.Since(p.InspectedAt) > surveyInterval
 }
 
 // A finding is a problem from an inspection, with the buttons and links that help to fix it.
@@ -44,40 +52,28 @@ func (h *handler) showFindings(r *request) (any, error) {
 }
 
 func (h *handler) inspect(r *request) (report *ops.Report, page findingsPage, err error) {
-	var timers []finding
+	inspect := h.inspectForLoad
+	if r.isRenewal {
+		inspect = h.inspectForRenewal
+	}
+	var found inspection
 	progress := fmt.Sprintf("Checking the ladder. If something is wrong, this can take %.0f seconds.", h.brokerTimeout().Seconds())
-	r.runWithProgress(progress, func() {
-		checked := h.startTimerCheck(r.Context())
-		if report, err = h.askBroker(r.Context(), h.inspectBroker); err == nil {
-			timers = <-checked
-		}
-	})
+	r.runWithProgress(progress, func() { found, err = inspect(r.Context()) })
 	if err != nil {
 		h.lastFindingCount.Store(nil)
 		return nil, page, err
 	}
-	page = newFindings(report, timers, h.queues(report, r.mayChange), r.mayChange)
+	report = found.report
+	page = newFindings(report, found.timers, h.queues(report, r.mayChange), r.mayChange)
+	page.InspectedAt = optional.OrZero(h.lastInspection.Load()).at
 	r.brokerReport = report
-	h.lastReport.Store(report)
+	h.rememberReport(report)
 	h.lastFindingCount.Store(&findingCount{
 		at:          time.Now(),
 		findings:    len(page.Findings),
 		hasProblems: page.hasProblems(),
 	})
 	return report, page, nil
-}
-
-// inspectBroker runs a full inspection, which reads messages from the ladder's queues. If another
-// request is reading those queues, inspectBroker falls back to Survey, which reads no messages.
-func (h *handler) inspectBroker(ctx context.Context) (*ops.Report, error) {
-	if unlock, err := h.taskLocks.lock(ctx, "levels", shortLockTimeout); err == nil {
-		defer unlock()
-		if unlock, err := h.queueLocks.lock(ctx, h.Operator.Ladder().ParkingQueue(), shortLockTimeout); err == nil {
-			defer unlock()
-			return h.Operator.Inspect(ctx)
-		}
-	}
-	return h.Operator.Survey(ctx)
 }
 
 func hasFinding(report *ops.Report, code ops.Code) bool {

@@ -19,7 +19,11 @@ type cachedGroups struct {
 	overview.GroupScan
 	scannedAt time.Time
 	version   queueVersion
+	usedAt    time.Time
 }
+
+// maxUnusedTime is how long the cache keeps groups that no page has asked for.
+const maxUnusedTime = time.Hour
 
 // A queueVersion detects that a queue's contents have changed. The length alone is not enough: if
 // replayed messages fail again, the length is the same, but the publish count has grown.
@@ -28,10 +32,22 @@ type queueVersion struct {
 	published int64 // total of messages published to the queue, or 0 if unknown
 }
 
+// differsFrom reports whether the queue is known to have changed between two versions.
+func (v queueVersion) differsFrom(other queueVersion) bool {
+	knowsPublished := v.published > 0 && other.published > 0
+	return v.length != other.length || (knowsPublished && v.published != other.published)
+}
+
 func (c *groupCache) get(queue string) cachedGroups {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.byQueue[queue]
+	groups := c.byQueue[queue]
+	if groups.isUnused() {
+		return cachedGroups{}
+	}
+	groups.usedAt = time.Now()
+	c.byQueue[queue] = groups
+	return groups
 }
 
 func (c *groupCache) set(queue string, r cachedGroups) {
@@ -40,15 +56,22 @@ func (c *groupCache) set(queue string, r cachedGroups) {
 	if c.byQueue == nil {
 		c.byQueue = map[string]cachedGroups{}
 	}
-	maps.DeleteFunc(c.byQueue, func(_ string, old cachedGroups) bool { return time.Since(old.scannedAt) > time.Hour })
+	maps.DeleteFunc(c.byQueue, func(_ string, old cachedGroups) bool { return old.isUnused() })
+	r.usedAt = time.Now()
 	c.byQueue[queue] = r
 }
 
+// invalidate makes the next load scan the queue. Open pages keep the groups until then.
 func (c *groupCache) invalidate(queue string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.byQueue, queue)
+	if groups, found := c.byQueue[queue]; found {
+		groups.version = queueVersion{length: -1}
+		c.byQueue[queue] = groups
+	}
 }
+
+func (r cachedGroups) isUnused() bool { return time.Since(r.usedAt) > maxUnusedTime }
 
 // isValidFor reports whether the groups can be reused for a queue with the given version. The
 // groups expire sooner if the publish count is unknown, because a change can then go unnoticed.

@@ -53,7 +53,7 @@ func (h *handler) showParked(r *request) (_ any, err error) {
 		return nil, err
 	}
 	r.brokerReport = report
-	h.lastReport.Store(report)
+	h.rememberReport(report)
 	queues := slices.DeleteFunc(h.queues(report, r.mayChange), func(q queue) bool { return q.ParkingLadder == nil })
 	page := groupsPage{Queues: h.groupQueues(r, queues, nil)}
 	for _, g := range page.Queues {
@@ -68,6 +68,10 @@ type groupedQueue struct {
 	Queue queue
 	groupSummary
 	TooLarge bool
+	// ScannedAt is the time of the groups, or zero. NeedsScan is true in a renewal, if the queue has
+	// changed since then.
+	ScannedAt time.Time
+	NeedsScan bool
 }
 
 func (g groupedQueue) Link() template.URL { return pageURL("messages", "queue", g.Queue.Name) }
@@ -76,6 +80,37 @@ func (g groupedQueue) Link() template.URL { return pageURL("messages", "queue", 
 func (g groupedQueue) Ungrouped() bool {
 	return len(g.Groups) == 0 && g.Queue.mayHaveMessages()
 }
+
+// A scanAge tells an open page how old the groups of some queues are.
+type scanAge struct {
+	Queues int // how many queues have messages
+	// Oldest is the time of the oldest groups, or zero if there are none.
+	Oldest time.Time
+	// Changed and Unread name the queues that need a scan, and that had one or none before.
+	// ChangedSince is the time of the oldest groups among Changed.
+	Changed, Unread []string
+	ChangedSince    time.Time
+}
+
+func newScanAge(queues ...groupedQueue) scanAge {
+	age := scanAge{Queues: len(queues)}
+	newestFirst := func(a, b groupedQueue) int { return b.ScannedAt.Compare(a.ScannedAt) }
+	for _, g := range slices.SortedStableFunc(slices.Values(queues), newestFirst) {
+		if !g.ScannedAt.IsZero() {
+			age.Oldest = g.ScannedAt
+		}
+		switch {
+		case g.NeedsScan && g.ScannedAt.IsZero():
+			age.Unread = append(age.Unread, g.Queue.Name)
+		case g.NeedsScan:
+			age.Changed = append(age.Changed, g.Queue.Name)
+			age.ChangedSince = g.ScannedAt
+		}
+	}
+	return age
+}
+
+func (g groupedQueue) ScanAge() scanAge { return newScanAge(g) }
 
 // groupQueues groups each queue's messages, and returns the fullest queue first. It omits queues
 // that are known to be empty.
@@ -86,10 +121,23 @@ func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.B
 		}
 	}
 	slices.SortStableFunc(all, func(a, b groupedQueue) int { return cmp.Compare(b.Queue.length(), a.Queue.length()) })
+	toScan := h.groupCache.fillFromCache(all, stats)
+	if !r.isRenewal {
+		h.scanQueues(r, toScan)
+		return all
+	}
+	for g, version := range toScan {
+		g.keepGroups(h.groupCache.get(g.Queue.Name), version)
+	}
+	return all
+}
+
+// scanQueues sets the groups of as many queues as it can start to scan within groupingTimeout.
+func (h *handler) scanQueues(r *request, queues map[*groupedQueue]queueVersion) {
 	var wg sync.WaitGroup
 	readers := make(chan struct{}, maxConcurrentScans)
 	began := time.Now()
-	for g, version := range h.groupCache.fillFromCache(all, stats) {
+	for g, version := range queues {
 		wg.Go(func() {
 			readers <- struct{}{}
 			defer func() { <-readers }()
@@ -105,7 +153,6 @@ func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.B
 		})
 	}
 	r.runWithProgress("Grouping the failed and parked messages.", wg.Wait)
-	return all
 }
 
 // fillFromCache sets the groups of the queues whose cache entry can be used. It returns the queues
@@ -153,11 +200,23 @@ func (g groupedQueue) addBindingHints(report *ops.Report) {
 // on the user's permissions.
 func (g *groupedQueue) setGroups(r cachedGroups) {
 	g.TooLarge = r.TooLarge
+	g.ScannedAt = r.scannedAt
 	if !r.TooLarge {
 		unscanned := max(0, g.Queue.length()-r.Length)
 		g.Queue.Ready = r.Length
 		g.Queue.Unacked = min(g.Queue.Unacked, unscanned)
 		g.groupSummary = newGroupSummary(r.Groups, r.Length, ops.Scan{}, g.Queue, selection{Queue: g.Queue.Name})
+	}
+}
+
+// keepGroups sets the groups of the last scan, if there was one, although the queue may have
+// changed since.
+func (g *groupedQueue) keepGroups(last cachedGroups, now queueVersion) {
+	current := g.Queue
+	g.setGroups(last)
+	if last.scannedAt.IsZero() || last.version.differsFrom(now) {
+		g.Queue = current
+		g.NeedsScan = true
 	}
 }
 
@@ -182,7 +241,7 @@ func (h *handler) scanAndGroup(ctx context.Context, q queue, version queueVersio
 		return cachedGroups{}, err
 	}
 	version.length = scan.Length
-	fresh := cachedGroups{scan, time.Now(), version}
+	fresh := cachedGroups{GroupScan: scan, scannedAt: time.Now(), version: version}
 	h.groupCache.set(q.Name, fresh)
 	return fresh, nil
 }

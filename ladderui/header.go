@@ -43,27 +43,43 @@ type navLink struct {
 	Current      bool
 }
 
-// headerTimeout is how long a page waits for the counts in its navigation. If they take longer,
-// page.js fills them in on its next refresh.
-const headerTimeout = 700 * time.Millisecond
+const (
+	// headerTimeout is how long a page waits for the counts in its navigation.
+	headerTimeout = 700 * time.Millisecond
+)
 
-// newPageHeader builds the header, and fetches the queue lengths if the request has none yet. It
-// skips the fetch while the request shows a progress text: a scan may be running, and the lengths
-// would miss the scan's unacked messages. The handler's first fetch is never skipped, because it
-// supplies the names of the cluster and the vhost.
 func (h *handler) newPageHeader(r *request, name string) pageHeader {
 	waitForExtras := h.startLoadingExtras(r.Context(), headerTimeout)
-	if r.brokerReport == nil && (!r.writingProgress || h.lastReport.Load() == nil) {
-		ctx, cancel := context.WithTimeout(r.Context(), headerTimeout)
-		defer cancel()
-		r.brokerReport, _ = h.queueCounts(ctx) // pages that need the broker report the error themselves
+	counts := h.menuCounts(r)
+	f := pageHeader{
+		Title:       pageTitle(r, name),
+		Environment: h.environment(),
+		Links:       h.navLinks(counts, waitForExtras()),
+		ReadOnly:    !r.mayChange,
 	}
-	f := pageHeader{Title: pageTitle(r, name), Environment: h.environment(), ReadOnly: !r.mayChange}
-	f.Links = h.navLinks(r.brokerReport, waitForExtras())
 	for i, l := range f.Links {
 		f.Links[i].Current = l.Name == h.navSection(r, name)
 	}
 	return f
+}
+
+// menuCounts returns a report for the navigation, or nil. It fetches one if the request has none
+// yet, but not while the request shows a progress text: a scan may be running, and the lengths
+// would miss the scan's unacked messages. The handler's first fetch is never skipped, because it
+// supplies the names of the cluster and the vhost.
+func (h *handler) menuCounts(r *request) *ops.Report {
+	if r.brokerReport != nil {
+		return r.brokerReport
+	}
+	if !r.writingProgress || h.lastReport.Load() == nil {
+		ctx, cancel := context.WithTimeout(r.Context(), headerTimeout)
+		defer cancel()
+		r.brokerReport, _ = h.queueCounts(ctx) // pages that need the broker report the error themselves
+		if r.brokerReport != nil {
+			return r.brokerReport
+		}
+	}
+	return nil
 }
 
 // pageTitle returns the title and heading of a page, or "" if the page calls writeLateTitle.

@@ -119,7 +119,10 @@ func TestFaultLongOutage(t *testing.T) {
 	time.Sleep(time.Until(published.Add(15 * time.Second))) // the outage; a shorter one is no finding
 	require.NoError(t, broker.Start(testwait.Context(t)))
 	page.until("This page is out of date", false)
+	page.sees("Could not check: whether an outage of the broker has made messages late")
 	page.reloadUntil("warning: broker-restarted")
+	page.renew()
+	assert.Contains(t, page.text(), "warning: broker-restarted")
 	page.click(`//button[.="Realign"]`)
 	page.sees("back on time.", "Delayed\n1\n")
 	page.until("broker-restarted", false)
@@ -151,7 +154,7 @@ func TestFaultLongStopForAnHour(t *testing.T) {
 	watcher := s.open("", true)
 	page.pause()
 	s.publish(destination, "a", "b")
-	watcher.sees("A queue was paused.", "mailer\tpaused since", "Resume")
+	watcher.sees("warning: queue-paused", "mailer\tpaused since", "Resume")
 	watcher.seesReady("2")
 	assert.InDelta(t, time.Hour.Seconds(), eval[float64](watcher, `(([since, until]) => (until - since) / 1000)(
 		[...document.querySelectorAll(".queues small time")].map((time) => Date.parse(time.dateTime.replace(" ", "T"))))`), 60)
@@ -162,7 +165,7 @@ func TestFaultLongStopForAnHour(t *testing.T) {
 	page.sees("mailer is resumed.")
 	s.arrives("a", "b")
 	watcher.sees("mailer\trunning", "Pause…")
-	during.sees("A pause has ended.")
+	during.until("queue-paused", false)
 }
 
 func TestFaultLongLateMessage(t *testing.T) {

@@ -1,6 +1,7 @@
 package ladderui
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -33,6 +34,7 @@ type overviewPage struct {
 // A reasonsSection is the lower part of the overview. It shows why messages failed or were parked.
 type reasonsSection struct {
 	Reasons reasonTable
+	ScanAge scanAge // of the failed queues
 	// Failed lists the first few failed queues whose messages Reasons does not count in full, for
 	// example because the queue is too large to scan. MoreFailed counts the rest of those queues.
 	Failed     []groupedQueue
@@ -84,12 +86,26 @@ func (h *handler) newReasonsSection(r *request, report *ops.Report, b *dashboard
 	}
 	all := overview.Reasons(b.Journal, b.Period.start(time.Now()), groupsByQueue(page.Failed), report.Queues)
 	all = slices.DeleteFunc(all, func(r *overview.Reason) bool { return !b.Includes(r.Queue) })
+	page.ScanAge = newScanAge(page.Failed...)
+	markUncertain(all, page.ScanAge.Changed)
 	page.Reasons = newReasonTable(all, maxOverviewReasons, b.Journal, b.Period)
 	page.Reasons.HasFailedColumn = report.FailedQueues != nil
-	incomplete := slices.DeleteFunc(page.Failed, func(g groupedQueue) bool { return !g.Ungrouped() && g.Queue.Unacked == 0 })
+	incomplete := slices.DeleteFunc(page.Failed, func(g groupedQueue) bool {
+		isComplete := !g.Ungrouped() && g.Queue.Unacked == 0
+		return isComplete || g.NeedsScan // ScanAge names the latter
+	})
 	page.Failed = incomplete[:min(len(incomplete), maxOverviewFindings)]
 	page.MoreFailed = max(0, len(incomplete)-maxOverviewFindings)
 	return page
+}
+
+// markUncertain marks the reasons whose number of failed messages is from before a change.
+func markUncertain(reasons []*overview.Reason, changedQueues []string) {
+	for _, r := range reasons {
+		if slices.Contains(changedQueues, cmp.Or(r.FailedQueue, ladder.FailedQueue(r.Queue))) {
+			r.Ungrouped = true
+		}
+	}
 }
 
 func groupsByQueue(queues []groupedQueue) map[string][]overview.Group {

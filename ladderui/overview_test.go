@@ -179,28 +179,21 @@ func TestALargeLimitIsANoteInTheOverview(t *testing.T) {
 		}
 		require.NoError(t, brokertest.For(t).Broker.SetPolicy(t.Context(), fixture.VHostOf(t, s.url), "default", policy))
 	}
-	await := func(path, text string) (page string) {
-		testwait.Poll(stepLimit, func() bool {
-			_, page = s.ask(http.MethodGet, path, nil)
-			return strings.Contains(page, text)
-		})
-		require.Contains(t, page, text)
-		return page
-	}
 	const calmCount = `id="count-findings" data-live>1<`
 	const redCount = `id="count-findings" data-live><b class="bad">`
 
 	setLimit(8_000_000)
-	assert.NotContains(t, await("findings", "warning: policy-max-length"), "No problems found")
-	page := await("", "no harm yet")
+	assert.NotContains(t, s.await("findings", "warning: policy-max-length"), "No problems found")
+	page := s.await("", "no harm yet")
 	contains(t, page, "No problems found", `<p class="note">policy-max-length: policy default: It applies to`)
 	assert.NotContains(t, page, `class="finding`)
 	assert.NotContains(t, page, redCount)
-	await("waiting", calmCount)
+	assert.False(t, s.open("findings", true).hasProblemInTitle())
+	s.await("waiting", calmCount)
 
 	setLimit(10)
-	assert.NotContains(t, await("", "error: policy-max-length"), "No problems found")
-	await("waiting", redCount)
+	assert.NotContains(t, s.await("", "error: policy-max-length"), "No problems found")
+	s.await("waiting", redCount)
 }
 
 func TestUnknownQueuesHaveNoPage(t *testing.T) {

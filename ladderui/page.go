@@ -43,6 +43,9 @@ type Config struct {
 	// Authorize reports whether a request is allowed. It is called for every request, and is
 	// required unless ReadOnly is set. If Authorize is nil, everybody who can reach the page sees
 	// the bodies of messages.
+	//
+	// An open page renews itself through the path "waiting". If such a request gets a whole page,
+	// Authorize is also called with a copy of the request that has the path of that page.
 	Authorize func(*http.Request) bool
 
 	// MayChange reports whether the user of a request may make changes. Other users get a read-only
@@ -152,7 +155,12 @@ func newHandler(config Config) (*handler, error) {
 	case (config.Timers == nil) != (config.Database == nil):
 		return nil, fmt.Errorf("%w: Timers and Database: only one is set, the page with timers needs both", ladder.ErrInvalidConfig)
 	}
-	return &handler{Config: config, serving: context.Background(), journal: config.Operator.JournalReader(time.Time{})}, nil
+	return &handler{
+		Config:      config,
+		serving:     context.Background(),
+		journal:     config.Operator.JournalReader(time.Time{}),
+		surveyCache: cache[inspection]{minAge: surveyInterval},
+	}, nil
 }
 
 // optionalDataTimeout limits the wait for data that a page can do without. For example, an
@@ -179,6 +187,9 @@ type handler struct {
 	journalMissingAt atomic.Pointer[time.Time] // when the broker last reported that there is no journal
 	countsCache      cache[*ops.Report]
 	lastReport       atomic.Pointer[ops.Report] // gives the header the names of the cluster and vhost
+	surveyCache      cache[inspection]
+	lastInspection   atomic.Pointer[datedReport] // the last one that has read messages
+	brokerLostAt     atomic.Pointer[time.Time]   // when a renewal last failed to reach the broker
 	journalCache     cache[*overview.Journal]
 	timerCache       cache[timerSummary]
 	statsCaches      [len(periods)]cache[map[string]ops.Backlog]
@@ -195,12 +206,12 @@ var responseHeaders = map[string]string{
 	"Content-Type":            "text/html; charset=utf-8",
 }
 
-//go:embed *.html *.css page.js
+//go:embed *.html *.css *.js
 var files embed.FS
 
 type asset struct{ contentType, text string }
 
-var assets = map[string]asset{"page.css": {"text/css", concatFiles("*.css")}, "page.js": {"text/javascript", concatFiles("page.js")}}
+var assets = map[string]asset{"page.css": {"text/css", concatFiles("*.css")}, "page.js": {"text/javascript", concatFiles("*.js")}}
 
 func concatFiles(pattern string) string {
 	var all strings.Builder
@@ -257,6 +268,8 @@ func (h *handler) hasPage(name string) bool {
 	return known
 }
 
+const notAllowed = "You are not allowed to see this page."
+
 // ServeHTTP serves the page. All links are relative, so the handler need not know its mount path.
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for name, value := range responseHeaders {
@@ -267,7 +280,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if h.Authorize != nil && !h.Authorize(r) {
-		httpError(w, http.StatusForbidden, "You are not allowed to see this page.")
+		httpError(w, http.StatusForbidden, notAllowed)
 		return
 	}
 	mayChange := !h.ReadOnly && (h.MayChange == nil || h.MayChange(r))
@@ -291,7 +304,7 @@ func (h *handler) route(w http.ResponseWriter, r *request) {
 		w.Header().Set("Content-Type", assets[name].contentType)
 		_, _ = io.WriteString(w, assets[name].text)
 	case name == "waiting":
-		h.serveLiveUpdate(w, r)
+		h.serveRenewal(w, r)
 	case name == "messages.csv":
 		h.downloadMessages(w, r)
 	case journalDownloads[name] != nil:
@@ -341,7 +354,7 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 	}
 	// On a POST, writing this error would render the header before the change is made.
 	if err := checkParameters(r.URL.Query(), name); err != nil && !r.isPost() {
-		write("error", err)
+		write("page error", err)
 	}
 	if progress := pages[name].progress; progress != "" && !r.isPost() {
 		write("progress", progress)
@@ -356,20 +369,23 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 		err = errDatabaseTimeout
 	}
 	if err != nil {
-		write("error", err)
+		write("page error", err)
 	}
 	r.writeJournalError()
 	if content != nil {
 		write("page-"+name, content)
 	}
-	// The notice about later changes needs r.brokerReport as its baseline. Write the notice last,
-	// because a slow page has no report yet when it writes its header.
-	write("bottom", newChangeNotice(r.brokerReport, nil))
+	last := notice{Refresh: renewalURL(r, name)}
+	if r.isRenewal {
+		last.Err = err
+	}
+	write("bottom", last)
 }
 
 // invalidateCaches discards the cached data that a POST to the named page may have made stale.
 func (h *handler) invalidateCaches(r *request, name string) {
 	h.countsCache.invalidate()
+	h.surveyCache.invalidate()
 	h.groupCache.invalidate(r.FormValue("queue"))
 	if r.brokerReport == nil { // otherwise this request has just inspected the ladder and updated the count
 		h.lastFindingCount.Store(nil)

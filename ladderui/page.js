@@ -1,8 +1,13 @@
-// The page works without this script. It shows times in the reader's zone, refreshes the numbers,
-// and updates the explanation while you type or drag a delay.
+// The page works without scripts. This one shows times in the reader's zone, and updates the
+// explanation while you type or drag a delay.
 "use strict";
 
 const at = (id) => document.getElementById(id);
+
+function whenParsed(start) {
+  if (document.readyState === "loading") addEventListener("DOMContentLoaded", start);
+  else start();
+}
 
 const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
 const aheadAt = (instant) => -instant.getTimezoneOffset() * 60000;
@@ -39,61 +44,12 @@ function localize(root) {
     link.setAttribute("href", address);
   }
 }
-localize(document);
+whenParsed(() => localize(document));
 
 // The second click of a double click could reach another replica, or the next page.
-for (const button of document.querySelectorAll("[data-once]")) {
-  button.addEventListener("click", (event) => { if (event.detail > 1) event.preventDefault(); });
-}
-
-// update leaves equal parts alone, so that screen readers do not repeat them. It also spares a part
-// whose details are open, and keeps the focus on the same control.
-function update(part, fresh) {
-  if (!part || !fresh || part.innerHTML === fresh.innerHTML || part.querySelector("details[open]")) return;
-  const controls = () => [...part.querySelectorAll("a, button, summary")];
-  const focus = document.activeElement;
-  const focused = controls().includes(focus);
-  const same = (other) => other.outerHTML === focus.outerHTML;
-  part.replaceChildren(...fresh.childNodes);
-  if (focused) (controls().find(same) ?? controls()[0])?.focus({ preventScroll: true });
-}
-
-// lower adopts numbers that have stayed below those of the last load, so that the next failures are
-// news again. A single low number can come from a search, which hides messages for some seconds.
-const recent = [];
-function lower(news, current) {
-  const address = new URL(news.dataset.refresh, location);
-  recent.push(new URL(current, location).searchParams);
-  if (recent.length <= 10) return;
-  recent.shift();
-  for (const [name, before] of [...address.searchParams]) {
-    address.searchParams.set(name, Math.min(before, Math.max(...recent.map((numbers) => numbers.get(name)))));
-  }
-  news.dataset.refresh = address;
-}
-
-const title = document.title;
-async function renew() {
-  const news = at("news");
-  const stale = "This page is out of date: its server or the broker does not answer.";
-  const address = new URL(news.dataset.refresh, location);
-  for (const [name, value] of Object.entries(at("board")?.dataset ?? {})) address.searchParams.set(name, value);
-  const answer = await fetch(address, { signal: AbortSignal.timeout(30000) }).catch(() => null);
-  const text = answer?.ok ? await answer.text().catch(() => "") : "";
-  if (!text && news.textContent !== stale) news.textContent = stale;
-  const fresh = new DOMParser().parseFromString(text, "text/html");
-  localize(fresh);
-  const current = fresh.getElementById("news")?.dataset.refresh;
-  if (current && news.dataset.refresh.endsWith("?")) news.dataset.refresh = current; // the page began without numbers
-  if (current) lower(news, current);
-  for (const part of fresh.querySelectorAll("[data-live]")) update(at(part.id), part);
-  for (const row of fresh.querySelectorAll("[data-cells]")) {
-    [...row.cells].forEach((cell, i) => update(at(row.id)?.cells[i], cell));
-  }
-  document.title = (news.textContent ? "(!) " : "") + title;
-  setTimeout(renew, document.hidden ? 30000 : 3000);
-}
-if (at("news")) setTimeout(renew, 3000);
+addEventListener("click", (event) => {
+  if (event.detail > 1 && event.target.closest("[data-once]")) event.preventDefault();
+});
 
 // Delays are nanoseconds in BigInts, because a Number has too few bits.
 const second = 10n ** 9n;

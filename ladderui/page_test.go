@@ -75,15 +75,10 @@ func TestWaitingMessagesAndFindings(t *testing.T) {
 	s.publish("nowhere", "b")
 	page.sees("1 failed and 1 parked.", "Failed\n1\nParked\n1\n", "Delayed\n1\nincluding retries; all due by") // by the script
 	page.until("No problems found", false)
-	require.Equal(t, "More messages have failed. More messages are parked. Show the changes", eval[string](page, `document.querySelector("[role=status]").textContent`))
+	require.Empty(t, eval[string](page, `document.querySelector("[role=status]").textContent`))
+	require.True(t, page.hasProblemInTitle())
 	require.True(t, eval[bool](page, `[...document.querySelectorAll("#tiles time")].every((time) => // in Berlin
 		time.textContent.endsWith(new Date(time.dateTime.replace(" ", "T")).toTimeString().slice(0, 8)))`))
-	require.Equal(t, "?failed=5&parked=1", eval[string](page, `(() => {
-		const news = {dataset: {refresh: "waiting?failed=3000&parked=1"}};
-		recent.length = 0;
-		for (let i = 0; i < 11; i++) lower(news, "waiting?parked=2&failed=" + (i === 4 ? 5 : 0));
-		return new URL(news.dataset.refresh).search;
-	})()`), "after a retry, new failures are news again")
 	page.goTo("Explain a delay")
 	page.sees("All due within\n4m\t")
 	require.Equal(t, []string{"1"}, eval[[]string](page, `[...document.querySelectorAll(".ladder tbody td:nth-child(3)")].map((cell) => cell.textContent)`))

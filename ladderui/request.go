@@ -23,6 +23,7 @@ import (
 type request struct {
 	*http.Request
 	mayChange       bool
+	isRenewal       bool                        // an open page asks for itself again, so the request must read no messages
 	write           func(part string, data any) // renders the named template and flushes it to the browser
 	journalErr      atomic.Pointer[error]       // a failure to record the change in the journal; cleared once shown
 	brokerReport    *ops.Report                 // nil until the request has fetched one; the page header reuses it
@@ -31,6 +32,9 @@ type request struct {
 
 // writeProgress shows a progress text, which disappears when the next part of the page arrives.
 func (r *request) writeProgress(progress string) {
+	if r.isRenewal {
+		return
+	}
 	r.writingProgress = true
 	r.write("progress", progress)
 	r.writingProgress = false

@@ -1,0 +1,179 @@
+package ladderui
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/optional"
+	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// This file gets the findings. A load runs an inspection, which reads messages. A renewal uses a
+// survey, which reads none.
+
+const (
+	// surveyInterval is how long all open pages share a survey, which makes ten times as many
+	// requests as a glance.
+	surveyInterval = 30 * time.Second
+	// minSurveyInterval applies instead if the numbers contradict the survey.
+	minSurveyInterval = 3 * time.Second
+)
+
+// An inspection is the result of checking the broker and the timers.
+type inspection struct {
+	report *ops.Report
+	timers []finding
+	at     time.Time
+	// attention is the result of needingAttention at the time of the inspection.
+	attention []string
+}
+
+// needingAttention lists the facts that both the numbers and the findings show.
+func needingAttention(report *ops.Report) (facts []string) {
+	for _, q := range report.Queues {
+		if q.Paused {
+			facts = append(facts, "paused "+q.Queue)
+		}
+	}
+	for _, q := range report.FailedQueues {
+		if q.Ready+q.Unacknowledged > 0 {
+			facts = append(facts, "failed "+q.Queue)
+		}
+	}
+	if optional.OrZero(overview.CountParked(report)) > 0 {
+		facts = append(facts, "parked")
+	}
+	if report.Stuck > 0 {
+		facts = append(facts, "stuck")
+	}
+	if report.FailedQueues == nil {
+		facts = append(facts, "no management API")
+	}
+	slices.Sort(facts)
+	return facts
+}
+
+// check asks the broker with the given function, and checks the timers meanwhile.
+func (h *handler) check(ctx context.Context, ask func(context.Context) (*ops.Report, error)) (inspection, error) {
+	timers := h.startTimerCheck(ctx)
+	report, err := h.askBroker(ctx, ask)
+	if err != nil {
+		return inspection{}, err
+	}
+	return inspection{report: report, timers: <-timers, at: time.Now(), attention: needingAttention(report)}, nil
+}
+
+// inspectForLoad shares its result with the renewals, which must not be older than the page.
+func (h *handler) inspectForLoad(ctx context.Context) (inspection, error) {
+	found, err := h.check(ctx, h.inspectBroker)
+	if err == nil && ctx.Err() == nil {
+		h.surveyCache.set(found)
+	}
+	return found, err
+}
+
+// inspectBroker runs a full inspection, which reads messages from the ladder's queues. If another
+// request is reading those queues, inspectBroker falls back to Survey, which reads no messages.
+func (h *handler) inspectBroker(ctx context.Context) (*ops.Report, error) {
+	unlockLevels, err := h.taskLocks.lock(ctx, "levels", shortLockTimeout)
+	if err != nil {
+		return h.Operator.Survey(ctx)
+	}
+	defer unlockLevels()
+	unlockParking, err := h.queueLocks.lock(ctx, h.Operator.Ladder().ParkingQueue(), shortLockTimeout)
+	if err != nil {
+		return h.Operator.Survey(ctx)
+	}
+	defer unlockParking()
+	report, err := h.Operator.Inspect(ctx)
+	if err == nil {
+		h.lastInspection.Store(&datedReport{report, time.Now()})
+	}
+	return report, err
+}
+
+// inspectForRenewal returns current numbers with the findings of the shared survey.
+func (h *handler) inspectForRenewal(ctx context.Context) (inspection, error) {
+	counts, err := h.queueCounts(ctx)
+	if err != nil {
+		if ctx.Err() == nil {
+			h.brokerLostAt.Store(new(time.Now()))
+			h.surveyCache.invalidate()
+		}
+		return inspection{}, err
+	}
+	found, err := h.sharedSurvey(ctx, needingAttention(counts))
+	if err != nil {
+		return inspection{}, err
+	}
+	report := *counts
+	report.Findings = slices.DeleteFunc(slices.Clone(found.report.Findings), needsInspection)
+	report.Notes = slices.DeleteFunc(slices.Clone(found.report.Notes), isRestartNote)
+	report.Unseen = slices.Clone(found.report.Unseen)
+	report.Stranded = found.report.Stranded
+	report.Destinations = found.report.Destinations
+	h.addLastInspection(ctx, &report)
+	found.report = &report
+	return found, nil
+}
+
+// sharedSurvey repeats the survey early if other things need attention by now. Otherwise a page
+// could say that there are no problems above a paused queue.
+func (h *handler) sharedSurvey(ctx context.Context, attention []string) (inspection, error) {
+	survey := func(ctx context.Context) (inspection, error) {
+		found, err := h.check(ctx, h.Operator.Survey)
+		found.attention = attention // a glance can differ from a survey for good, but not from a glance
+		return found, err
+	}
+	found, err := h.surveyCache.get(ctx, &h.background, 2*surveyInterval, survey)
+	isContradicted := err == nil && !slices.Equal(found.attention, attention)
+	if !isContradicted || time.Since(found.at) < minSurveyInterval {
+		return found, err
+	}
+	h.surveyCache.invalidate()
+	return h.surveyCache.get(ctx, &h.background, 2*surveyInterval, survey)
+}
+
+// needsInspection reports whether a survey can't make the finding.
+func needsInspection(f ops.Finding) bool {
+	return f.Code == ops.BrokerRestarted || f.Code == ops.BacklogAtRisk
+}
+
+func isRestartNote(note string) bool { return strings.HasPrefix(note, string(ops.BrokerRestarted)+":") }
+
+// addLastInspection adds what only an inspection can find, unless its cause is visibly gone.
+func (h *handler) addLastInspection(ctx context.Context, report *ops.Report) {
+	last := optional.OrZero(h.lastInspection.Load())
+	messagesWait := report.Waiting > 0
+	if messagesWait && optional.OrZero(h.brokerLostAt.Load()).After(last.at) {
+		report.Unseen = append(report.Unseen, "whether an outage of the broker has made messages late: reload the page to check that")
+	}
+	if last.report == nil {
+		return
+	}
+	for _, f := range last.report.Findings {
+		canBeLate := f.Code == ops.BrokerRestarted && messagesWait
+		isAtRisk := f.Code == ops.BacklogAtRisk && h.mayHoldBack(ctx, report, strings.TrimPrefix(f.Object, "queue "))
+		if canBeLate || isAtRisk {
+			report.Findings = append(report.Findings, f)
+		}
+	}
+	for _, note := range last.report.Notes {
+		if isRestartNote(note) && messagesWait {
+			report.Notes = append(report.Notes, note)
+		}
+	}
+}
+
+// mayHoldBack reports whether a queue's consumers hold back, or the journal can't tell.
+func (h *handler) mayHoldBack(ctx context.Context, report *ops.Report, queue string) bool {
+	journal := h.startLoadingExtras(ctx, optionalDataTimeout)().Journal
+	if journal == nil {
+		return true
+	}
+	queues := overview.New(report, journal, nil, queue).Queues
+	return len(queues) > 0 && queues[0].Hold != nil
+}

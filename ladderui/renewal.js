@@ -1,0 +1,76 @@
+
+// This file renews an open page from the route "waiting": see renewal.go.
+
+const sleep = (milliseconds) => new Promise((resolve) => setTimeout(resolve, milliseconds));
+
+const isRenewedWhole = () => !at("news").dataset.refresh.endsWith("?of=menu");
+
+// fetchRenewal returns the fresh page, or the problem that has prevented a renewal.
+async function fetchRenewal() {
+  let answer, text;
+  try {
+    answer = await fetch(at("news").dataset.refresh, { signal: AbortSignal.timeout(30000) });
+    text = await answer.text();
+  } catch { // a redirect to a login on another site also ends here
+    return { problem: "its server does not answer, or your login has expired." };
+  }
+  const fresh = new DOMParser().parseFromString(text, "text/html");
+  const news = fresh.querySelector("#news[data-refresh]");
+  if (!news) return { problem: describeForeignAnswer(answer) };
+  if (news.textContent) return { problem: news.textContent };
+  if (isRenewedWhole() && !fresh.querySelector("main")) return { problem: "its server runs an older version. Reload the page." };
+  return { fresh };
+}
+
+function describeForeignAnswer({ ok, status }) {
+  const advice = ", so your login may have expired. Reload the page.";
+  if (ok) return "another page has answered" + advice;
+  if (status === 401 || status === 403) return "its server refuses it" + advice;
+  return `its server answers with the status ${status}.`;
+}
+
+function show(fresh) {
+  localize(fresh);
+  const parts = isRenewedWhole() ? "main, header [data-live]" : "[data-live]";
+  for (const part of fresh.querySelectorAll(parts)) {
+    if (at(part.id)) redraw(at(part.id), part);
+  }
+  if (isRenewedWhole()) document.title = fresh.title;
+}
+
+// markTitle begins the title with "(!)" if there is a problem. Notes have none of these classes.
+function markTitle() {
+  const showsProblem = isRenewedWhole() && document.querySelector("header .bad, .alert.bad, .alert.warn, [data-renewed]");
+  const mark = showsProblem || at("news").textContent ? "(!) " : "";
+  document.title = mark + document.title.replace(/^\(!\) /, "");
+}
+
+async function renew() {
+  const { fresh, problem } = await fetchRenewal();
+  await pointerRests();
+  keepingPlace(() => {
+    if (fresh) show(fresh);
+    const notice = problem ? "This page is out of date: " + problem : "";
+    if (at("news").textContent !== notice) at("news").textContent = notice; // a screen reader would repeat it
+  });
+  markTitle();
+}
+
+// untilNextRenewal ends early when the user returns to the tab.
+function untilNextRenewal() {
+  return new Promise((resolve) => {
+    setTimeout(resolve, document.hidden ? 30000 : 5000);
+    document.onvisibilitychange = () => { if (!document.hidden) resolve(); };
+  });
+}
+
+whenParsed(async () => {
+  if (!at("news")) return;
+  markTitle();
+  const lacksCounts = !isRenewedWhole() && document.querySelector("#count-failed i");
+  if (!lacksCounts) await untilNextRenewal();
+  for (;;) {
+    await renew();
+    await untilNextRenewal();
+  }
+});

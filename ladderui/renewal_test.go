@@ -1,0 +1,336 @@
+package ladderui_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/journal"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
+	"github.com/rabbitladder/ladder/ladderui"
+	"github.com/rabbitladder/ladder/ops"
+	"github.com/rabbitladder/ladder/timer"
+)
+
+// A gateway stands in front of a page, as a login or a load balancer does.
+type gateway struct {
+	url     string
+	handler atomic.Pointer[http.Handler]
+}
+
+func (s *site) newGateway() *gateway {
+	g := new(gateway)
+	g.use(s.server.Config.Handler.ServeHTTP)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		(*g.handler.Load()).ServeHTTP(w, r)
+	}))
+	s.Cleanup(server.Close)
+	g.url = server.URL + "/admin/ladder/"
+	return g
+}
+
+func (g *gateway) use(handler http.HandlerFunc) { g.handler.Store(new(http.Handler(handler))) }
+
+// renew lets the page renew itself now, and waits until it has.
+func (t *tab) renew() {
+	t.Helper()
+	eval[bool](t, `window.renewed = false, renew().then(() => { window.renewed = true }), true`)
+	t.waitFor(`window.renewed`)
+}
+
+func (t *tab) waitFor(condition string) {
+	t.Helper()
+	require.True(t, testwait.Poll(stepLimit, func() bool { return eval[bool](t, condition) }), condition)
+}
+
+func (t *tab) text() string {
+	t.Helper()
+	return eval[string](t, `document.body.innerText`)
+}
+
+func (t *tab) hasProblemInTitle() bool {
+	t.Helper()
+	return strings.HasPrefix(eval[string](t, `document.title`), "(!) ")
+}
+
+// await repeats a GET request until its answer has a text.
+func (s *site) await(path, text string) (page string) {
+	s.Helper()
+	testwait.Poll(stepLimit, func() bool {
+		_, page = s.ask(http.MethodGet, path, nil)
+		return strings.Contains(page, text)
+	})
+	require.Contains(s, page, text)
+	return page
+}
+
+// proxyAPI serves the page anew, with an operator whose management API calls before first.
+func (s *site) proxyAPI(before func(*http.Request)) {
+	s.Helper()
+	api, err := url.Parse(brokertest.For(s).Broker.ManagementURL())
+	require.NoError(s, err)
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: api.Scheme, Host: api.Host})
+	proxy.ErrorHandler = func(http.ResponseWriter, *http.Request, error) {}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		before(r)
+		proxy.ServeHTTP(w, r)
+	}))
+	s.Cleanup(server.Close)
+	api.Host = server.Listener.Addr().String()
+	operator, err := ops.New(ops.Config{Ladder: s.operator.Ladder(), Connection: fixture.Patient(s.url), ManagementURL: api.String()})
+	require.NoError(s, err)
+	s.Cleanup(operator.Close)
+	s.serve(operator, nil)
+}
+
+func TestFaultLongOpenPagesFindAnOverdueTimer(t *testing.T) {
+	t.Parallel()
+	s, timers := newSite(t, nil), newTimerSite(t)
+	s.serve(s.operator, func(c *ladderui.Config) { c.Timers, c.Database = timers.timers, timers.pool })
+	pages := []*tab{s.open("", true), s.open("findings", true)}
+	for _, page := range pages {
+		page.sees("No problems found")
+		assert.False(t, page.hasProblemInTitle())
+	}
+	overdue := timer.Timer{Destination: destination, Key: "17", At: time.Now().Add(-5 * time.Minute)}
+	_, err := timers.timers.Schedule(testwait.Context(t), timers.pool, overdue)
+	require.NoError(t, err)
+	for _, page := range pages {
+		page.sees("is overdue by")
+		assert.NotContains(t, page.text(), "No problems found")
+		assert.True(t, page.hasProblemInTitle())
+	}
+}
+
+func TestARenewalShowsWhatALoadShows(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.withJournal()
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: queue}))
+	require.NoError(t, s.operator.Pause(testwait.Context(t), queue))
+	s.store(queue, 3, func(int, *amqp.Publishing) {})
+	route, err := s.operator.Ladder().Route(0, "nowhere")
+	require.NoError(t, err)
+	require.NoError(t, s.channel().Publish(route.Exchange, route.Key, false, false, amqp.Publishing{}))
+	s.await("", "3 failed</a> and <a href=\"parked\">1 parked")
+	// The charts and the broker's statistics change by themselves.
+	unsteady := regexp.MustCompile(`(?s)^.*<main|<figure.*?</figure>|<svg.*?</svg>|<p class="note progress">.*?</p>`)
+	for path, renewal := range map[string]string{
+		"?period=day":       "waiting?of=overview&period=day",
+		"queue?name=mailer": "waiting?name=mailer&of=queue",
+		"findings":          "waiting?of=findings",
+	} {
+		var loaded, renewed string
+		testwait.Poll(stepLimit, func() bool {
+			_, loaded = s.ask(http.MethodGet, path, nil)
+			_, renewed = s.ask(http.MethodGet, renewal, nil)
+			assert.Contains(t, loaded, `data-refresh="`+strings.ReplaceAll(renewal, "&", "&amp;")+`"`)
+			loaded = plainly(unsteady.ReplaceAllString(loaded, ""))
+			renewed = plainly(unsteady.ReplaceAllString(renewed, ""))
+			return loaded == renewed
+		})
+		assert.Equal(t, loaded, renewed, path)
+	}
+}
+
+// RabbitMQ marks a message that was read and put back as redelivered.
+func TestARenewalReadsNoMessage(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	l := s.operator.Ladder()
+	s.store(queue, 1, func(int, *amqp.Publishing) {})
+	s.publish("nowhere", "a")
+	require.NoError(t, s.publisher.PublishDelayed(testwait.Context(t), destination, 4*time.Minute, amqp.Publishing{}))
+	s.until(func(r *ops.Report) bool { return *r.Parking.Ready == 1 && r.Waiting == 1 })
+
+	page := s.await("waiting?of=overview", "1 failed</a> and <a href=\"parked\">1 parked")
+	assert.Contains(t, plainly(page), "mailer.failed has messages that this page has not read. Read it")
+	s.await("waiting?of=queue&name=mailer", "has not read")
+	s.await("waiting?of=findings", "failed-not-empty")
+	s.await("waiting?of=menu", "Where messages wait")
+	s.await("waiting?period=hour", "1 failed")
+
+	ch := s.channel()
+	for _, name := range []string{ladder.FailedQueue(queue), l.ParkingQueue(), l.Level(2)} {
+		d, found, err := ch.Get(name, true)
+		require.NoError(t, err)
+		require.True(t, found, name)
+		assert.False(t, d.Redelivered, name)
+	}
+}
+
+func TestReasonsOnAnOpenPage(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.withJournal()
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: queue}))
+	s.store(queue, 3, func(int, *amqp.Publishing) {})
+	s.reasons("smtp: connection refused")
+	page := s.open("", true)
+	s.note(1, func(int) journal.Note {
+		now := time.Now()
+		return journal.Note{Kind: journal.Retried, Time: now.UnixMilli(), Next: now.Add(time.Hour).UnixMilli(), Queue: queue, ID: "a", Attempt: 1, Reason: "disk full"}
+	})
+	page.sees("disk full")
+
+	s.store(queue, 2, func(_ int, m *amqp.Publishing) { m.Headers[ladder.HeaderFailureReason] = "no template" })
+	page.sees("5 failed", "mailer.failed has changed since it was read at")
+	assert.Contains(t, page.text(), "smtp: connection refused")
+	assert.NotContains(t, page.text(), "no template")
+	page.click(`//a[.="Read it again"]`)
+	page.sees("no template")
+}
+
+func TestOpenPagesShareOneSurvey(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	var surveys atomic.Int64
+	s.proxyAPI(func(r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/api/feature-flags") {
+			surveys.Add(1)
+		}
+	})
+	began := time.Now()
+	for range 20 {
+		s.await("waiting?of=overview", "No problems found")
+		s.await("waiting?of=findings", "No problems found")
+	}
+	assert.Positive(t, surveys.Load())
+	assert.LessOrEqual(t, surveys.Load(), 1+int64(time.Since(began)/(30*time.Second)))
+}
+
+func TestAnOutOfDatePageSaysWhy(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	working := s.server.Config.Handler.ServeHTTP
+	g := s.newGateway()
+	overview, failed := s.openURL(g.url, true), s.openURL(g.url+"failed", true)
+	overview.sees("No problems found")
+	failed.sees("No message has failed")
+	_, oldAnswer := s.ask(http.MethodGet, "waiting?of=menu", nil)
+	s.serve(unreachable(t, ladder.Config{}), nil)
+
+	status := func(code int) http.HandlerFunc {
+		return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) }
+	}
+	for why, handler := range map[string]http.HandlerFunc{
+		"another page has answered, so your login may have expired": func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/login" {
+				http.Redirect(w, r, "/login", http.StatusFound)
+				return
+			}
+			_, _ = io.WriteString(w, `<main id="main"><h1>Sign in</h1><p id="news">Welcome</p></main>`)
+		},
+		"its server refuses it, so your login may have expired": status(http.StatusForbidden),
+		"its server answers with the status 502":                status(http.StatusBadGateway),
+		"its server does not answer":                            func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
+		"not connected":                                         s.server.Config.Handler.ServeHTTP,
+	} {
+		g.use(handler)
+		for _, page := range []*tab{overview, failed} {
+			page.renew()
+			page.sees("This page is out of date: " + why)
+			assert.NotRegexp(t, "No problems found|No message has failed|Sign in", page.text(), why)
+			assert.True(t, page.hasProblemInTitle(), why)
+		}
+	}
+
+	g.use(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, oldAnswer) })
+	overview.renew()
+	overview.sees("This page is out of date: its server runs an older version", "Ready")
+
+	g.use(working)
+	overview.renew()
+	overview.sees("No problems found")
+	assert.NotContains(t, overview.text(), "out of date")
+	assert.False(t, overview.hasProblemInTitle())
+}
+
+func TestAPageThatBeganWithAnErrorRecovers(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	working := s.server.Config.Handler.ServeHTTP
+	s.serve(unreachable(t, ladder.Config{}), nil)
+	g := s.newGateway()
+	page := s.openURL(g.url, true)
+	page.sees("not connected")
+	g.use(working)
+	page.sees("No problems found", "mailer")
+	assert.NotContains(t, page.text(), "not connected")
+	assert.Contains(t, eval[string](page, `document.title`), fixture.VHostOf(t, s.url))
+}
+
+func TestAReplicaThatHasNotReadTheQueuesLeavesTheReasons(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 3, func(int, *amqp.Publishing) {})
+	s.reasons("smtp: connection refused")
+	g := s.newGateway()
+	page := s.openURL(g.url, true)
+	s.serve(s.operator, nil)
+	g.use(s.server.Config.Handler.ServeHTTP)
+	eval[bool](page, `window.now = Date.now(), Date.now = () => window.now, true`)
+
+	s.store(queue, 1, func(int, *amqp.Publishing) {})
+	page.sees("4 failed")
+	assert.Contains(t, page.text(), "smtp: connection refused")
+
+	eval[float64](page, `window.now += 61000`) // the first replica is gone for good
+	page.sees("mailer.failed has messages that this page has not read.")
+}
+
+func TestAPageOfTheLastReleaseGetsItsParts(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	page := s.await("waiting?failed=0&parked=0&paused=0&period=hour&name=", "mailer")
+	for _, id := range []string{"place", "count-failed", "levels", "troubles", "tiles", "charts"} {
+		assert.Contains(t, page, fmt.Sprintf(`id=%q data-live`, id))
+	}
+	assert.Regexp(t, `<tr id="q\w+" data-cells>`, page)
+	assert.Regexp(t, `id="news".* data-live.*>There is a new version of this page\.`, page)
+	assert.NotContains(t, s.await("waiting?of=menu", "count-failed"), "new version")
+}
+
+func TestARefusedPageIsNotRenewed(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, func(c *ladderui.Config) {
+		c.Authorize = func(r *http.Request) bool { return r.URL.Path != "/admin/ladder/" }
+	})
+	s.await("waiting?of=queue&name=mailer", "Queue mailer")
+	status, _ := s.ask(http.MethodGet, "waiting?of=overview", nil)
+	assert.Equal(t, http.StatusForbidden, status)
+	assert.NotContains(t, s.await("waiting?period=hour", "count-failed"), "mailer")
+}
+
+func TestARenewalPerformsNoAction(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.ask(http.MethodPost, "waiting?of=overview", url.Values{"do": {"pause mailer"}})
+	paused, err := s.operator.IsPaused(testwait.Context(t), queue)
+	require.NoError(t, err)
+	assert.False(t, paused)
+}
+
+func TestAnOpenListOfFailuresLosesItsGreenLine(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	page := s.open("failed", true)
+	page.sees("No message has failed")
+	s.fail("broken", "a")
+	page.until("No message has failed", false)
+}
