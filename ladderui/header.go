@@ -16,6 +16,7 @@ type pageHeader struct {
 	Environment environment
 	Links       []navLink
 	ReadOnly    bool
+	AnswersForm bool
 }
 
 // An environment identifies the installation, so that users don't mistake production for staging.
@@ -56,6 +57,7 @@ func (h *handler) newPageHeader(r *request, name string) pageHeader {
 		Environment: h.environment(),
 		Links:       h.navLinks(counts, waitForExtras()),
 		ReadOnly:    !r.mayChange,
+		AnswersForm: r.isPost(),
 	}
 	for i, l := range f.Links {
 		f.Links[i].Current = l.Name == h.navSection(r, name)

@@ -2,6 +2,10 @@
 // explanation while you type or drag a delay.
 "use strict";
 
+// If this page is the answer to a form, Reload and Back now get its address, and don't repeat the
+// action. Such a page does not defer its script, because the rest of the answer can be slow.
+history.replaceState(null, "");
+
 const at = (id) => document.getElementById(id);
 
 function whenParsed(start) {

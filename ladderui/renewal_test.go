@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/chromedp"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -324,6 +325,55 @@ func TestARenewalPerformsNoAction(t *testing.T) {
 	paused, err := s.operator.IsPaused(testwait.Context(t), queue)
 	require.NoError(t, err)
 	assert.False(t, paused)
+}
+
+func TestReloadAndBackRepeatNoAction(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	var posts atomic.Int64
+	g := s.newGateway()
+	g.use(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			posts.Add(1)
+		}
+		s.server.Config.Handler.ServeHTTP(w, r)
+	})
+	page := s.openURL(g.url+"queue?name=mailer", true)
+	page.click(`//button[.="Pause"]`)
+	page.sees("mailer is paused for 1h.")
+	page.do(chromedp.Reload())
+	page.sees("queue-paused")
+	assert.EqualValues(t, 1, posts.Load())
+
+	page.click(`//article//button[.="Resume"]`)
+	page.sees("mailer is resumed.")
+	page.goTo("Failed")
+	eval[bool](page, `history.back(), true`)
+	page.sees("Queues")
+	assert.EqualValues(t, 2, posts.Load())
+}
+
+// A deferred script would wait for the end of the answer.
+func TestAReloadDuringASlowAnswerRepeatsNoAction(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	var posts atomic.Int64
+	g := s.newGateway()
+	g.use(func(w http.ResponseWriter, r *http.Request) {
+		s.server.Config.Handler.ServeHTTP(w, r)
+		if r.Method == http.MethodPost && posts.Add(1) == 1 {
+			<-r.Context().Done()
+		}
+	})
+	page := s.openURL(g.url+"queue?name=mailer", true)
+	eval[bool](page, `document.querySelector("#pause button").click(), true`)
+	require.True(t, testwait.Poll(stepLimit, func() bool {
+		isShown, _ := chromedp.Run(page.ctx, chromedp.Evaluate[bool](`!!document.querySelector(".done")`)) // it fails between two pages
+		return isShown && posts.Load() == 1
+	}))
+	page.do(chromedp.Reload())
+	page.sees("queue-paused")
+	assert.EqualValues(t, 1, posts.Load())
 }
 
 func TestAnOpenListOfFailuresLosesItsGreenLine(t *testing.T) {
