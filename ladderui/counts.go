@@ -43,6 +43,7 @@ type datedReport struct {
 // rememberReport keeps a report for the headers of later pages.
 func (h *handler) rememberReport(report *ops.Report) {
 	h.lastReport.Store(report)
+	h.recentCounts.Store(&datedReport{report, time.Now()})
 }
 
 // queueCountsForPage calls queueCounts, and saves the report in r so that the page header shows the

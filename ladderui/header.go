@@ -47,6 +47,8 @@ type navLink struct {
 const (
 	// headerTimeout is how long a page waits for the counts in its navigation.
 	headerTimeout = 700 * time.Millisecond
+	// If the counts take longer, the page shows earlier ones up to this age, until it renews them.
+	maxMenuCountsAge = time.Minute
 )
 
 func (h *handler) newPageHeader(r *request, name string) pageHeader {
@@ -80,6 +82,9 @@ func (h *handler) menuCounts(r *request) *ops.Report {
 		if r.brokerReport != nil {
 			return r.brokerReport
 		}
+	}
+	if recent := h.recentCounts.Load(); recent != nil && time.Since(recent.at) < maxMenuCountsAge {
+		return recent.report
 	}
 	return nil
 }

@@ -186,7 +186,8 @@ type handler struct {
 	hasJournal       atomic.Bool
 	journalMissingAt atomic.Pointer[time.Time] // when the broker last reported that there is no journal
 	countsCache      cache[*ops.Report]
-	lastReport       atomic.Pointer[ops.Report] // gives the header the names of the cluster and vhost
+	lastReport       atomic.Pointer[ops.Report]  // gives the header the names of the cluster and vhost
+	recentCounts     atomic.Pointer[datedReport] // the last report, unless a change has outdated it
 	surveyCache      cache[inspection]
 	lastInspection   atomic.Pointer[datedReport] // the last one that has read messages
 	brokerLostAt     atomic.Pointer[time.Time]   // when a renewal last failed to reach the broker
@@ -385,6 +386,7 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 // invalidateCaches discards the cached data that a POST to the named page may have made stale.
 func (h *handler) invalidateCaches(r *request, name string) {
 	h.countsCache.invalidate()
+	h.recentCounts.Store(nil)
 	h.surveyCache.invalidate()
 	h.groupCache.invalidate(r.FormValue("queue"))
 	if r.brokerReport == nil { // otherwise this request has just inspected the ladder and updated the count

@@ -376,6 +376,26 @@ func TestAReloadDuringASlowAnswerRepeatsNoAction(t *testing.T) {
 	assert.EqualValues(t, 1, posts.Load())
 }
 
+func TestTheMenuKeepsRecentCountsOfASlowBroker(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 709, func(int, *amqp.Publishing) {})
+	var isSlow atomic.Bool
+	s.proxyAPI(func(*http.Request) {
+		if isSlow.Load() {
+			time.Sleep(time.Second)
+		}
+	})
+	const count = `id="count-failed" data-live><b class="bad">709<`
+	s.await("waiting?of=menu", count)
+	isSlow.Store(true)
+	time.Sleep(time.Second) // the shared counts expire
+	for _, path := range []string{"failed", "messages?queue=mailer.failed", "retrying"} {
+		_, page := s.ask(http.MethodGet, path, nil)
+		assert.Contains(t, page, count, path)
+	}
+}
+
 func TestAnOpenListOfFailuresLosesItsGreenLine(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
