@@ -18,8 +18,8 @@ const (
 	maxOverviewFindings = 5
 )
 
-// An overviewPage is the upper part of the overview. It is sent to the browser before the failed
-// and parking queues are scanned.
+// An overviewPage is the upper part of the overview, down to the tiles. It is sent to the browser
+// before the failed and parking queues are scanned.
 type overviewPage struct {
 	*dashboard
 	Tabs     []tab
@@ -35,6 +35,8 @@ type overviewPage struct {
 type reasonsSection struct {
 	Reasons reasonTable
 	ScanAge scanAge // of the failed queues
+	// Board is shown below the reasons. It is nil on a queue's page, which shows it above them.
+	Board *dashboard
 	// Failed lists the first few failed queues whose messages Reasons does not count in full, for
 	// example because the queue is too large to scan. MoreFailed counts the rest of those queues.
 	Failed     []groupedQueue
@@ -66,6 +68,7 @@ func (h *handler) showOverview(r *request) (any, error) {
 	page.Healthy = nothingFound && page.IsHealthy() && !page.HasRetries
 	r.write("overview", page)
 	why := h.newReasonsSection(r, report, page.dashboard, h.queues(report, r.mayChange))
+	why.Board = page.dashboard
 	why.Unseen = slices.Clone(report.Unseen)
 	if h.Timers == nil {
 		why.Unseen = append(why.Unseen, "timers, because this page has no database")

@@ -197,6 +197,13 @@ func TestReasonsOnAnOpenPage(t *testing.T) {
 	page.sees("no template")
 }
 
+func TestTheOverviewBeginsWithWhatBroke(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 1, func(int, *amqp.Publishing) {})
+	assert.Regexp(t, `(?s)id="tiles".*Why messages fail.*id="charts".*<h2>Queues`, s.await("", "Why messages fail"))
+}
+
 func TestOpenPagesShareOneSurvey(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
