@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/text/commandline"
@@ -111,7 +112,8 @@ func (h *handler) fillDueCharts(ctx context.Context, filter timer.Filter, charts
 }
 
 // selectPeriod sets p.Filter and the tabs in p.Periods, and returns the current time in the user's
-// time zone. If a period such as "today" is named, it overrides p.Since and p.Until.
+// time zone. If a period such as "today" is named, it overrides p.Since and p.Until. In those two
+// fields, it replaces "now" and a time of day with a timestamp.
 func (p *timerPage) selectPeriod(name string) (now time.Time, err error) {
 	zone, err := parseZone(p.Zone)
 	if err != nil {
@@ -146,5 +148,21 @@ func (p *timerPage) selectPeriod(name string) (now time.Time, err error) {
 	}
 	p.Filter = timer.Filter{Destination: p.Destination, Contains: p.Search, Unsendable: p.Unsendable}
 	p.Filter.Since, p.Filter.Until, err = commandline.ParseComingPeriod(p.Since, p.Until, zone, now)
-	return now, err
+	if err != nil {
+		return now, err
+	}
+	if !isDuration(p.Since) {
+		p.Since, p.Filter.Since = toAbsoluteTime(p.Since, p.Filter.Since, zone)
+	}
+	if !isDuration(p.Until) {
+		p.Until, p.Filter.Until = toAbsoluteTime(p.Until, p.Filter.Until, zone)
+	}
+	return now, nil
+}
+
+// isDuration reports whether a bound is a duration. The list of timers keeps durations in its
+// links, so that "Next hour" moves with the clock. None of its buttons selects timers by time.
+func isDuration(bound string) bool {
+	_, err := commandline.ParseDuration(strings.TrimSuffix(bound, " ago"))
+	return err == nil
 }

@@ -17,7 +17,7 @@ type listing struct {
 	Destination, Search        string // Destination is "" for all
 	OnlyKey                    string // selects exactly this key of Destination, instead of Search
 	Unsendable, Stopped        bool
-	Since, Until, Zone         string // the user's input; used only for timers
+	Since, Until, Zone         string // used only for timers; see selectPeriod
 	MayChange                  bool
 	Next                       template.URL
 	pageName                   string

@@ -19,7 +19,7 @@ type selection struct {
 	Queue, Group string
 	ForKey       string // see parseForKey
 	// The search form's fields. In Since and Until, parseSelection replaces a relative time such as
-	// "2h ago" with a timestamp.
+	// "2h ago", "now" or "18:06" with a timestamp.
 	Text, Except, Since, Until, Zone string
 
 	filter ops.Filter
@@ -47,12 +47,15 @@ func parseSelection(r *request) (s selection, err error) {
 	if s.zone, err = parseZone(s.Zone); err != nil {
 		return s, err
 	}
-	s.Since = toAbsoluteTime(s.Since, s.zone)
-	s.Until = toAbsoluteTime(s.Until, s.zone)
 	s.filter = ops.Filter{Text: s.Text, Except: s.Except}
 	s.ForKey, s.filter.Key = parseForKey(r)
-	s.filter.Since, s.filter.Until, err = commandline.ParsePeriod(s.Since, s.Until, s.zone, time.Now())
-	return s, err
+	since, until, err := commandline.ParsePeriod(s.Since, s.Until, s.zone, time.Now())
+	if err != nil {
+		return s, err
+	}
+	s.Since, s.filter.Since = toAbsoluteTime(s.Since, since, s.zone)
+	s.Until, s.filter.Until = toAbsoluteTime(s.Until, until, s.zone)
+	return s, nil
 }
 
 // parseForKey returns the customer key (ConsumerConfig.Key) that the request selects, or "" and
@@ -69,18 +72,16 @@ func parseForKey(r *request) (quoted string, key *string) {
 	return strconv.Quote(text), &text
 }
 
-// toAbsoluteTime converts input such as "2h" or "2h ago" to a timestamp, and returns other input
-// unchanged. A relative time would keep moving, so a button pressed later would not affect the same
-// messages that the list showed.
-func toAbsoluteTime(typed string, zone *time.Location) string {
-	if _, err := commandline.ParseTime(typed, zone); err == nil {
-		return typed
+// toAbsoluteTime takes a bound of a period, both as typed and as parsed. Unless the bound is empty
+// or has a date, it returns a timestamp in whole seconds, as text and as a time. The meaning of
+// "2h", "now" or "18:06" changes, so a button pressed later would not affect the same messages that
+// the list showed.
+func toAbsoluteTime(typed string, at time.Time, zone *time.Location) (string, time.Time) {
+	if _, err := commandline.ParseTime(typed, zone); err == nil || at.IsZero() {
+		return typed, at
 	}
-	at, _, err := commandline.ParsePeriod(typed, "", zone, time.Now())
-	if err != nil || at.IsZero() {
-		return typed
-	}
-	return at.In(zone).Format(commandline.WithOffset)
+	at = at.Truncate(time.Second)
+	return at.In(zone).Format(commandline.WithOffset), at
 }
 
 // HasFilter reports whether the user searches by customer key, text or time.

@@ -18,7 +18,7 @@ type actionFilterFlags struct {
 	ForKey    []string `sep:"none" help:"Only actions whose filter names exactly this key." placeholder:"KEY"`
 	Search    []string `sep:"none" help:"Only actions with this text in their name, operator, queue, filter, note, error or program. Letter case does not matter." placeholder:"TEXT"`
 	Except    []string `sep:"none" help:"Only actions without this text. Can be repeated." placeholder:"TEXT"`
-	Since     []string `sep:"none" help:"Only actions that began at this time or later: \"2026-12-24 09:00\" in this machine's zone, or 2h for two hours ago. It also makes the command faster." placeholder:"TIME"`
+	Since     []string `sep:"none" help:"Only actions that began at this time or later: \"2026-12-24 09:00\" or 09:00 (today) in this machine's zone, now, or 2h for two hours ago. It also makes the command faster." placeholder:"TIME"`
 	Until     []string `sep:"none" help:"Only actions that began before this time. A date alone includes that day." placeholder:"TIME"`
 }
 

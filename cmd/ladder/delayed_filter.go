@@ -22,7 +22,7 @@ type delayedSelection struct {
 	ForKey      []string `sep:"none" help:"Only retries that failed with exactly this key, which is the result of ConsumerConfig.Key." placeholder:"KEY"`
 	Search      []string `sep:"none" help:"Only messages with this text in their body, headers, identifiers, destination, key or reason. Letter case does not matter." placeholder:"TEXT"`
 	Except      []string `sep:"none" help:"Only messages without this text. Messages whose body cannot be searched are left out, too. Can be repeated." placeholder:"TEXT"`
-	SentSince   []string `sep:"none" help:"Only messages first sent at this time or later: \"2026-12-24 09:00\" in this machine's zone, or 2h for two hours ago." placeholder:"TIME"`
+	SentSince   []string `sep:"none" help:"Only messages first sent at this time or later: \"2026-12-24 09:00\" or 09:00 (today) in this machine's zone, now, or 2h for two hours ago." placeholder:"TIME"`
 	SentUntil   []string `sep:"none" help:"Only messages first sent before this time. A date alone includes that day." placeholder:"TIME"`
 	DueSince    []string `sep:"none" help:"Only messages due at this time or later. Here, 2h means in two hours." placeholder:"TIME"`
 	DueUntil    []string `sep:"none" help:"Only messages due before this time." placeholder:"TIME"`

@@ -211,7 +211,7 @@ type retriesHoldsCommand struct {
 	ForKey []string `sep:"none" help:"Only the hold of exactly this key. Implies --keys." placeholder:"KEY"`
 	Search []string `sep:"none" help:"Only holds with this text in their queue, key, reason or last error. Letter case does not matter." placeholder:"TEXT"`
 	Except []string `sep:"none" help:"Only holds without this text. Can be repeated." placeholder:"TEXT"`
-	Since  []string `sep:"none" help:"Only holds that began at this time or later: \"2026-12-24 09:00\" in this machine's zone, or 2h for two hours ago." placeholder:"TIME"`
+	Since  []string `sep:"none" help:"Only holds that began at this time or later: \"2026-12-24 09:00\" or 09:00 (today) in this machine's zone, now, or 2h for two hours ago." placeholder:"TIME"`
 	Until  []string `sep:"none" help:"Only holds that began before this time. A date alone includes that day." placeholder:"TIME"`
 	rowsFlag
 }

@@ -26,7 +26,7 @@ type timersListCommand struct {
 	Destination string   `arg:"" optional:"" help:"The destination. Default: all with --since, --until or --unsendable. Otherwise, list the destinations that have timers or schedules."`
 	Prefix      string   `help:"Only timers whose keys begin with this."`
 	Search      *string  `help:"Only timers whose keys contain this text. Letter case does not matter." placeholder:"TEXT"`
-	Since       []string `sep:"none" help:"Only timers that are due at this time or later: \"2026-12-24 09:00\" in this machine's zone, or 2h for two hours from now." placeholder:"TIME"`
+	Since       []string `sep:"none" help:"Only timers that are due at this time or later: \"2026-12-24 09:00\" or 09:00 (today) in this machine's zone, now, or 2h for two hours from now." placeholder:"TIME"`
 	Until       []string `sep:"none" help:"Only timers that are due before this time. A date alone includes that day." placeholder:"TIME"`
 	Unsendable  bool     `help:"Only timers that relays have given up on. Without a destination, those of all destinations."`
 	Most        int      `help:"The most timers to list. With -o csv, the default is all." default:"100" aliases:"limit"`

@@ -22,13 +22,15 @@ func ParseTime(text string, zone *time.Location) (time.Time, error) {
 }
 
 // ParsePeriod parses the bounds of the half-open period [from, to). A bound is a time in a form
-// that [ParseTime] accepts, or a duration such as "2h", which means two hours ago. An empty bound
-// means no limit. If the upper bound is a date without a time, the period includes that whole day.
+// that [ParseTime] accepts, "now", a duration such as "2h", which means two hours ago, or a time of
+// day such as "18:06", which means today and must not be later than now. An empty bound means no
+// limit. If the upper bound is a date without a time, the period includes that whole day.
 func ParsePeriod(since, until string, zone *time.Location, now time.Time) (from, to time.Time, err error) {
 	return parsePeriod(since, until, zone, now, false)
 }
 
-// ParseComingPeriod is like [ParsePeriod], but "2h" is in the future. "2h ago" is in the past.
+// ParseComingPeriod is like [ParsePeriod], but "2h" is in the future. "2h ago" is in the past. A
+// time of day can be earlier or later than now.
 func ParseComingPeriod(since, until string, zone *time.Location, now time.Time) (from, to time.Time, err error) {
 	return parsePeriod(since, until, zone, now, true)
 }
@@ -47,10 +49,16 @@ func parsePeriod(since, until string, zone *time.Location, now time.Time, future
 }
 
 func parseBound(text string, zone *time.Location, now time.Time, future, isEnd bool) (time.Time, error) {
-	if normalizeSpace(text) == "" {
+	normalized := normalizeSpace(text)
+	switch upper := strings.ToUpper(normalized); {
+	case upper == "":
 		return time.Time{}, nil
+	case upper == "NOW":
+		return now, nil
+	case timeOfDayStart.MatchString(upper):
+		return parseTimeOfDay(text, zone, now, future)
 	}
-	duration, ago := strings.CutSuffix(normalizeSpace(text), " ago")
+	duration, ago := strings.CutSuffix(normalized, " ago")
 	if d, err := ParseDuration(duration); err == nil {
 		switch {
 		case d < 0 && future:
@@ -64,7 +72,7 @@ func parseBound(text string, zone *time.Location, now time.Time, future, isEnd b
 	}
 	civil, err := scanTime(text, zone)
 	if errors.Is(err, errInvalidTime) {
-		return time.Time{}, fmt.Errorf("%w, or a duration such as 2h or 7d", err)
+		return time.Time{}, fmt.Errorf("%w, a time of day, now, or a duration such as 2h or 7d", err)
 	}
 	if err != nil {
 		return time.Time{}, err
@@ -73,6 +81,47 @@ func parseBound(text string, zone *time.Location, now time.Time, future, isEnd b
 		civil.wall = civil.wall.AddDate(0, 0, 1)
 	}
 	return civil.instant()
+}
+
+// parseTimeOfDay parses a time of today. If the text has an offset, today is the date at that
+// offset. Unless future is true, a time after now is an error, because the user may mean yesterday.
+func parseTimeOfDay(text string, zone *time.Location, now time.Time, future bool) (time.Time, error) {
+	sinceMidnight, zone, err := scanTimeOfDay(strings.ToUpper(normalizeSpace(text)), zone)
+	if errors.Is(err, errInvalidTime) {
+		return time.Time{}, fmt.Errorf("%.100q is not a time of day such as 18:06, 6:06 pm or 18:06:57 +01:00", text)
+	}
+	if err != nil {
+		return time.Time{}, fmt.Errorf("%.100q %w", text, err)
+	}
+	now = now.In(zone)
+	today := time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, time.UTC)
+	at, err := civilTime{text: text, wall: today.Add(sinceMidnight), zone: zone}.instant()
+	if err != nil {
+		return time.Time{}, err
+	}
+	if at.After(now) && !future {
+		yesterday := at.AddDate(0, 0, -1)
+		return time.Time{}, fmt.Errorf("%.100q has not come yet, because it is %s now: add a date, as in %s for yesterday",
+			text, now.Format("15:04:05 -07:00"), yesterday.Format(WithOffset))
+	}
+	return at, nil
+}
+
+// scanTimeOfDay parses text that matches timeOfDayStart. It returns the time since midnight, and
+// the zone of the text's offset, or else the given zone.
+func scanTimeOfDay(text string, zone *time.Location) (time.Duration, *time.Location, error) {
+	clock := clockPattern.FindStringSubmatch(" " + text) // the pattern begins with a space
+	sinceMidnight, err := scanClock(clock[1], clock[2], clock[3], clock[4], clock[5])
+	offset := clock[6]
+	if err != nil || offset == "" {
+		return sinceMidnight, zone, err
+	}
+	hasSeconds := clock[3] != ""
+	if strings.HasPrefix(offset, "-") && !hasSeconds { // as in 9:00-11:00
+		return 0, nil, errors.New("looks like a period: write one time, or put a space before its offset")
+	}
+	zone, err = scanOffset(strings.TrimSpace(offset), hasSeconds)
+	return sinceMidnight, zone, err
 }
 
 // normalizeSpace collapses white space, and drops the invisible characters of pasted text.
@@ -91,11 +140,12 @@ var errInvalidTime = errors.New("is not a time such as " + timeExample)
 
 // These patterns expect text that has passed through normalizeSpace and strings.ToUpper.
 var (
-	yearFirstDate = regexp.MustCompile(`^([1-9]\d{3})[-/.](\d\d?)[-/.](\d\d?)(\D.*)?$`)
-	dayFirstDate  = regexp.MustCompile(`^(\d\d?)\. ?(\d\d?)\. ?([1-9]\d{3})(\D.*)?$`)
-	ambiguousDate = regexp.MustCompile(`^\d\d?[-/.]\d\d?[-/.]\d{2,4}\b`)
-	clockPattern  = regexp.MustCompile(`^(?:T|,? )(\d\d?)(?::(\d\d)(?::(\d\d)(?:[.,](\d+))?)?)?(?: ?([AP])\.?M\.?)?(.*)$`)
-	offsetPattern = regexp.MustCompile(`^(?:Z|UTC|GMT|(?:UTC|GMT)? ?([+-])([01]?\d|2[0-3])(?::?([0-5]\d))?)$`)
+	yearFirstDate  = regexp.MustCompile(`^([1-9]\d{3})[-/.](\d\d?)[-/.](\d\d?)(\D.*)?$`)
+	dayFirstDate   = regexp.MustCompile(`^(\d\d?)\. ?(\d\d?)\. ?([1-9]\d{3})(\D.*)?$`)
+	ambiguousDate  = regexp.MustCompile(`^\d\d?[-/.]\d\d?[-/.]\d{2,4}\b`)
+	timeOfDayStart = regexp.MustCompile(`^\d\d?(?::| ?[AP]\.?M)`)
+	clockPattern   = regexp.MustCompile(`^(?:T|,? )(\d\d?)(?::(\d\d)(?::(\d\d)(?:[.,](\d+))?)?)?(?: ?([AP])\.?M\.?)?(.*)$`)
+	offsetPattern  = regexp.MustCompile(`^(?:Z|UTC|GMT|(?:UTC|GMT)? ?([+-])([01]?\d|2[0-3])(?::?([0-5]\d))?)$`)
 )
 
 // A civilTime is a parsed date and time of day, before its zone is applied.
