@@ -16,11 +16,16 @@ import (
 )
 
 // statusRows says how many items each part of the status shows.
-type statusRows struct{ problems, queues, reasons int }
+type statusRows struct{ problems, notes, queues, reasons int }
 
 // print prints the status. On a terminal it shows as much as fits, unless all is true.
 func (s *status) print(out io.Writer, all bool) error {
-	rows := statusRows{problems: len(s.merged), queues: len(s.totals.Queues), reasons: len(s.reasons)}
+	rows := statusRows{
+		problems: len(s.merged),
+		notes:    len(s.notes()),
+		queues:   len(s.totals.Queues),
+		reasons:  len(s.reasons),
+	}
 	if !all {
 		rows.reasons = min(rows.reasons, maxReasons)
 		if screenOf(out).height > 0 {
@@ -30,33 +35,36 @@ func (s *status) print(out io.Writer, all bool) error {
 	return s.printRows(out, rows, !all && screenOf(out).height > 0)
 }
 
-// fit adds items to the parts in turn, while a line of the screen stays free for the prompt.
+// fit adds items while a line of the screen stays free for the prompt. The other parts get room
+// only if all problems are shown. The first problem is shown even if it doesn't fit.
 func (s *status) fit(out io.Writer, most statusRows) statusRows {
-	const initialQueues = 5
-	quarterScreen := screenOf(out).height / 4
-	rows := statusRows{
-		problems: min(most.problems, 1),
-		queues:   min(most.queues, initialQueues, quarterScreen),
-		reasons:  min(most.reasons, 1),
-	}
-	add := func(n *int, limit int) {
-		if *n == limit {
-			return
-		}
-		*n++
+	rows := statusRows{problems: min(most.problems, 1)}
+	fits := func() bool {
 		var text strings.Builder
 		_ = s.printRows(redirect(out, &text), rows, true)
-		if strings.Count(text.String(), "\n") >= screenOf(out).height {
-			*n--
+		return strings.Count(text.String(), "\n") < screenOf(out).height
+	}
+	grow := func(n *int, limit int) {
+		for *n < limit {
+			*n++
+			if !fits() {
+				*n--
+				return
+			}
 		}
 	}
+	grow(&rows.problems, most.problems)
+	if rows.problems < most.problems {
+		return rows
+	}
+	const initialQueues = 5
+	grow(&rows.notes, most.notes)
+	grow(&rows.reasons, min(most.reasons, 1))
+	grow(&rows.queues, min(most.queues, initialQueues))
 	for before := (statusRows{}); rows != before; {
 		before = rows
-		for range 3 {
-			add(&rows.problems, most.problems)
-		}
-		add(&rows.reasons, most.reasons)
-		add(&rows.queues, most.queues)
+		grow(&rows.reasons, min(most.reasons, rows.reasons+1))
+		grow(&rows.queues, min(most.queues, rows.queues+1))
 	}
 	return rows
 }
@@ -82,8 +90,9 @@ func (s *status) printRows(out io.Writer, rows statusRows, isBrief bool) error {
 		}
 		printWrapped(out, "", "  ", cell{text: "! ", style: styleOf(p.Severity)}, cut(p.Problem))
 	}
+	busyQueues := min(rows.queues, max(rows.queues/3, 1)) // the table shows the other queues
 	for i, text := range s.totals.Busy {
-		if !isBrief || i < max(rows.queues/3, 1) { // the table shows the other queues
+		if !isBrief || i < busyQueues {
 			printWrapped(out, "", "  ", cut(text))
 		}
 	}
@@ -95,7 +104,7 @@ func (s *status) printRows(out io.Writer, rows statusRows, isBrief bool) error {
 	if unseen := strings.Join(s.allUnseen(), "; "); unseen != "" {
 		printWrapped(out, "", "  ", cell{text: "? ", style: warn}, cut("Not seen: "+unseen))
 	}
-	for _, note := range s.notes() {
+	for _, note := range s.notes()[:rows.notes] {
 		printWrapped(out, "", "  ", cell{text: "NOTE: " + note})
 	}
 	fmt.Fprintln(out)
@@ -203,6 +212,7 @@ func (s *status) hints(rows statusRows) (hints []string) {
 		}
 	}
 	addOmitted(len(s.merged)-rows.problems, "problem")
+	addOmitted(len(s.notes())-rows.notes, "note")
 	addOmitted(len(s.totals.Queues)-rows.queues, "queue")
 	addOmitted(len(s.reasons)-rows.reasons, "reason")
 	if len(omitted) > 0 {

@@ -195,6 +195,9 @@ func TestStatusAndInspectFitTheTerminal(t *testing.T) {
 			assertFits(t, text, 80)
 			assert.Less(t, strings.Count(text, "\n"), 24, text)
 			assert.Regexp(t, `stands\s+still`, text)
+			assert.Equal(t, len(s.merged), strings.Count(text, "\n! "), text)
+
+			text = printStatusOn(t, s, 80, 40)
 			assert.Regexp(t, `\nqueue .*\n(.*no consumer +1,234,567 +growing.*\n){2,3}(.*running +1,234,567 +shrinking.*\n){2,3}`, text)
 			assert.NotContains(t, text, "\x1b")
 
