@@ -29,7 +29,6 @@ type dashboard struct {
 	StatsErr  error
 
 	StoppedNotes []string
-	ScanCommand  string
 
 	stats        map[string]ops.Backlog
 	failedQueues []ops.FailedQueue
@@ -89,7 +88,6 @@ func (h *handler) newDashboard(r *request, report *ops.Report, waitForExtras fun
 	b.extras = waitForExtras()
 	b.Overview = overview.New(report, b.Journal, b.stats, only)
 	b.StoppedNotes = overview.StoppedNotes(h.Operator.Ladder(), report)
-	b.ScanCommand = h.delayedCommand("scan")
 	b.Rows = newQueueRows(b.Queues)
 	if d := b.Journal; d != nil {
 		failures := d.Failures(b.Period.start(d.At))

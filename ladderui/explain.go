@@ -2,14 +2,17 @@ package ladderui
 
 import (
 	"cmp"
+	"context"
 	"time"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/ops"
 )
 
-// An explainPage shows which of the ladder's delay queues (levels) a message passes through for a
-// given delay. page.js repeats the computation in the browser while the user types.
+// An explainPage is the page "Delayed". It shows where messages wait, and then which of the
+// ladder's delay queues (levels) a message passes through for a given delay. page.js repeats that
+// computation in the browser while the user types.
 type explainPage struct {
 	DelayInput, Destination string
 	Problem                 error
@@ -43,11 +46,27 @@ func (h *handler) showExplain(r *request) (any, error) {
 			Used:  e.Route.Units>>k&1 == 1,
 		})
 	}
-	// The first write also renders the page header, which fetches r.brokerReport. Trigger that with
-	// an empty write. If the broker does not answer, the page omits the counts of waiting messages.
+	if !r.Form.Has("delay") { // a user who asks for an explanation should not wait for the broker
+		r.brokerReport = h.optionalQueueCounts(r)
+	}
+	// The first write also renders the page header, which briefly tries to fetch a missing
+	// r.brokerReport. Trigger that with an empty write.
 	r.write("done", "")
 	if r.brokerReport != nil {
-		e.Waiting = new(newWaitingSummary(r.brokerReport))
+		e.Waiting = new(h.summarizeWaiting(r.brokerReport))
 	}
 	return e, nil
+}
+
+// optionalQueueCounts returns nil if the broker fails, or takes longer than optionalDataTimeout.
+func (h *handler) optionalQueueCounts(r *request) *ops.Report {
+	ctx, cancel := context.WithTimeout(r.Context(), optionalDataTimeout)
+	defer cancel()
+	var report *ops.Report
+	var err error
+	r.runWithProgress("Asking the broker.", func() { report, err = h.queueCounts(ctx) })
+	if err != nil {
+		return nil
+	}
+	return report
 }

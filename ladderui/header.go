@@ -147,7 +147,7 @@ func (h *handler) navLinks(report *ops.Report, s extras) (links []navLink) {
 			canBeBad = append(canBeBad, "findings")
 		}
 	}
-	for _, name := range []string{"", "retrying", "failed", "parked", "timers", "schedules", "history", "findings", "explain"} {
+	for _, name := range []string{"", "explain", "retrying", "failed", "parked", "timers", "schedules", "history", "findings"} {
 		l := navLink{link: link{name, pages[name].title}}
 		n, hasCount := counts[name]
 		l.IsUnknown = hasCount && n == nil

@@ -347,11 +347,12 @@ func TestStoppedQueueAndWaitingMessagesOnThePage(t *testing.T) {
 	s := newSite(t, nil)
 	fixture.FillStopped(t, s.withJournal(), s.url, 2)
 	for path, want := range map[string]string{
-		"":                    `(?s)2 stopped messages.*stopped replay</code>.*No problems found.*<code>ladder [^<]*noted[^<]* delayed scan</code>`,
+		"":                    `(?s)2 stopped messages.*stopped replay</code>.*No problems found`,
 		"waiting?period=hour": `2 stopped messages`,
 		"findings":            `2 stopped messages`,
 	} {
 		_, text := s.ask(http.MethodGet, path, nil)
 		assert.Regexp(t, want, text, path)
+		assert.NotContains(t, text, "delayed scan", path)
 	}
 }

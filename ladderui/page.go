@@ -258,7 +258,7 @@ var pages = map[string]struct {
 	"schedules": {title: "Schedules", show: (*handler).showSchedules, redirect: (*handler).runNow, needsTimers: true, progress: askingDatabase},
 	"find":      {title: "Find", show: (*handler).showFind, progress: "Searching."},
 	"findings":  {title: "Findings", show: (*handler).showFindings},
-	"explain":   {title: "Explain a delay", show: (*handler).showExplain},
+	"explain":   {title: "Delayed", show: (*handler).showExplain},
 }
 
 func (h *handler) hasPage(name string) bool {

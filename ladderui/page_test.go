@@ -79,7 +79,7 @@ func TestWaitingMessagesAndFindings(t *testing.T) {
 	require.True(t, page.hasProblemInTitle())
 	require.True(t, eval[bool](page, `[...document.querySelectorAll("#tiles time")].every((time) => // in Berlin
 		time.textContent.endsWith(new Date(time.dateTime.replace(" ", "T")).toTimeString().slice(0, 8)))`))
-	page.goTo("Explain a delay")
+	page.goTo("Delayed")
 	page.sees("All due within\n4m\t")
 	require.Equal(t, []string{"1"}, eval[[]string](page, `[...document.querySelectorAll(".ladder tbody td:nth-child(3)")].map((cell) => cell.textContent)`))
 	page.goTo("Findings")
@@ -212,7 +212,9 @@ func TestGoldenExplanation(t *testing.T) {
 	text = strings.Replace(text, style, "<style>\n"+file("page.css")+"</style>", 1)
 	text = strings.Replace(text, script, "", 1)
 	text = strings.Replace(text, "</body>", "<script>\n"+file("page.js")+"</script>\n</body>", 1)
-	text = regexp.MustCompile(`(?s)<nav>.*</nav>\n|<p class="foot">.*?</p>\n|<p id="news".*?</p>\n|<section class="card" id="levels".*?</section>`).ReplaceAllString(text, "")
+	text = regexp.MustCompile(`(?s)<nav>.*</nav>\n|<p class="foot">.*?</p>\n|<p id="news".*?</p>\n|<section class="card" id="levels".*?</section>\n`).ReplaceAllString(text, "")
+	text = regexp.MustCompile(`<h2>Explain a delay</h2>\n|<p class="note progress">.*\n`).ReplaceAllString(text, "")
+	text = strings.NewReplacer("<title>Delayed", "<title>Explain a delay", "<h1>Delayed", "<h1>Explain a delay").Replace(text)
 	const static = "../docs/explain.html"
 	if *update {
 		require.NoError(t, os.WriteFile(static, []byte(text), 0o600))
@@ -223,6 +225,8 @@ func TestGoldenExplanation(t *testing.T) {
 	require.NoError(t, err)
 	page := s.openURL("file://"+path, true)
 	page.sees("A message waits 42s in 3 queues.")
+	require.Equal(t, "Explain a delay · ladder.25x1s", eval[string](page, `document.title`))
+	require.Equal(t, []string{"Explain a delay"}, eval[[]string](page, `[...document.querySelectorAll("h1, h2")].map((heading) => heading.textContent)`))
 	type route struct {
 		Levels int     `json:"levels"`
 		Unit   string  `json:"unit"`

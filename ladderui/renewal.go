@@ -82,7 +82,7 @@ func (h *handler) serveLiveParts(w http.ResponseWriter, r *request) {
 		Environment: h.environment(),
 		Notice:      notice{HasNewVersion: !r.Form.Has("of")},
 		Links:       h.navLinks(report, waitForExtras()),
-		Waiting:     newWaitingSummary(report),
+		Waiting:     h.summarizeWaiting(report),
 	}
 	onlyQueue := r.FormValue("name")
 	page := ""
