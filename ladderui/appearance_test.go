@@ -2,6 +2,7 @@ package ladderui_test
 
 import (
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/journal"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
+	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -70,6 +72,50 @@ func TestOnAPhoneInLightAndDark(t *testing.T) {
 			assert.Empty(t, eval[[]string](page, faintTexts), "%s in %s", name, scheme)
 		}
 	}
+}
+
+// fillHeader gives the header the long names and large counts of a big installation.
+const fillHeader = `(() => {
+	document.querySelector(".place b").textContent = "rabbit@rabbitmq-server-0.rabbitmq-nodes.production.svc";
+	document.querySelector(".place strong").textContent = "shop-europe";
+	document.querySelector(".zone").textContent = "America/Argentina/Buenos_Aires";
+	for (const name of ["retrying", "timers", "schedules"]) document.getElementById("count-" + name).textContent = "12,345,678";
+	for (const name of ["failed", "parked", "findings"]) document.getElementById("count-" + name).innerHTML = '<b class="bad">1,234,567</b>';
+	return true;
+})()`
+
+// hiddenInHeader finds the parts of the header that are cut off, covered, or outside the screen.
+const hiddenInHeader = `[...document.querySelectorAll("header :is(.place, .place > *, nav a, input)")].filter((e) => {
+	const box = e.getClientRects()[0];
+	const isCovered = !e.contains(document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2));
+	const isCut = !e.matches("input") && e.scrollWidth > e.clientWidth;
+	return isCovered || isCut || box.left < 0 || box.right > innerWidth;
+}).map((e) => e.outerHTML)`
+
+func TestTheHeaderIsLowOnAPhone(t *testing.T) {
+	t.Parallel()
+	s, db := newSite(t, nil), newTimerSite(t)
+	s.serve(s.operator, func(c *ladderui.Config) {
+		c.ReadOnly = true
+		c.Timers, c.Database = db.timers, db.pool
+	})
+	s.ask(http.MethodGet, "waiting", nil) // the header learns the names
+	page := s.open("findings", false)
+	require.Equal(t, 9, eval[int](page, `document.querySelectorAll("header nav a").length`))
+	eval[bool](page, fillHeader)
+	for _, width := range []int64{390, 340} {
+		page.do(chromedp.EmulateViewport(width, 700))
+		assert.LessOrEqual(t, eval[float64](page, `document.querySelector("main").getBoundingClientRect().top`), 95.0, width)
+		assert.LessOrEqual(t, eval[int64](page, `document.documentElement.scrollWidth`), width)
+		assert.Empty(t, eval[[]string](page, hiddenInHeader), width)
+		assert.GreaterOrEqual(t, eval[float64](page, `document.querySelector(".foot").getBoundingClientRect().top`),
+			eval[float64](page, `document.querySelector("#news").getBoundingClientRect().bottom`), "the footer covers nothing at %d", width)
+	}
+	page.sees("Times are in America/Argentina/Buenos_Aires. This page is read-only.")
+
+	page.do(chromedp.Click(`//nav//input`))
+	assert.Greater(t, eval[int](page, `document.activeElement.offsetWidth`), 300, "the search field has room for typing")
+	page.find("order-17")
 }
 
 func TestALongQueueNameLeavesRoomForThePeriods(t *testing.T) {
