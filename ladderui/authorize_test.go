@@ -40,6 +40,7 @@ func TestAllowOnlyListedPages(t *testing.T) {
 		"queue", "retrying", "failed", "parked", "history", "messages", "confirm", "message", "timers", "prefix", "add",
 		"schedules", "find", "findings", "messages.csv", "retrying.csv", "history.csv", "a-later-page",
 		"explain/messages", "explain%2Fmessages", "messages?next=/explain", "messages?next=/",
+		"waiting?of=findings", "waiting?of=queue&name=mailer",
 	}
 	overview := []string{"", "explain/", "explain%2F", "page.css/", "waiting/", "messages/"}
 	for listed, c := range map[string]struct{ allowed, refused []string }{
@@ -73,7 +74,7 @@ func TestPagesWithoutBodies(t *testing.T) {
 	s.fail("smtp: connection refused", "confidential body")
 	s.store(queue, 1, func(_ int, m *amqp.Publishing) { m.Headers["token"] = "confidential header" })
 	s.reasons("smtp: connection refused")
-	for _, address := range []string{"", "queue?name=mailer", "findings", "explain", "waiting"} {
+	for _, address := range []string{"", "queue?name=mailer", "findings", "explain", "waiting", "waiting?of=overview"} {
 		status, text := s.ask(http.MethodGet, address, nil)
 		assert.Equal(t, http.StatusOK, status, address)
 		assert.NotContains(t, text, "confidential", address)

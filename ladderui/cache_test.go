@@ -55,6 +55,25 @@ func TestCache(t *testing.T) {
 	}
 }
 
+func TestAValueIsReusedForTheMinimumAge(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := cache[int]{minAge: 30 * time.Second}
+		load := countingLoader(time.Millisecond, nil)
+		expectAfter := func(wait time.Duration, want int) {
+			time.Sleep(wait)
+			got, err := c.get(t.Context(), new(backgroundTasks), time.Minute, load)
+			require.NoError(t, err)
+			assert.Equal(t, want, got)
+		}
+		c.set(17)
+		expectAfter(29*time.Second, 17)
+		expectAfter(2*time.Second, 1)
+		expectAfter(29*time.Second, 1)
+		expectAfter(2*time.Second, 2)
+	})
+}
+
 func TestInvalidateDiscardsARunningLoad(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -21,8 +21,7 @@ func TestFaultPageNamesAFullQueue(t *testing.T) {
 	page := s.open("", true)
 	s.publish("order", "a", "b", "c")
 	page.sees("Queue orders does not take its messages: 2 waiting in front of it since 20") // by the script
-	page.sees("Messages are stuck.")
-	s.open("", false).sees("error: entry-stuck", "It is full", "rabbitmqctl eval", "no consumer")
+	page.sees("error: entry-stuck", "It is full", "rabbitmqctl eval", "no consumer")
 }
 
 func TestFaultLongPageShowsABlockedLevel(t *testing.T) {

@@ -97,6 +97,7 @@ func (h *handler) inspectBroker(ctx context.Context) (*ops.Report, error) {
 
 // inspectForRenewal returns current numbers with the findings of the shared survey.
 func (h *handler) inspectForRenewal(ctx context.Context) (inspection, error) {
+	waitForExtras := h.startLoadingExtras(ctx, optionalDataTimeout)
 	counts, err := h.queueCounts(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
@@ -115,7 +116,7 @@ func (h *handler) inspectForRenewal(ctx context.Context) (inspection, error) {
 	report.Unseen = slices.Clone(found.report.Unseen)
 	report.Stranded = found.report.Stranded
 	report.Destinations = found.report.Destinations
-	h.addLastInspection(ctx, &report)
+	h.addLastInspection(&report, waitForExtras().Journal)
 	found.report = &report
 	return found, nil
 }
@@ -144,8 +145,9 @@ func needsInspection(f ops.Finding) bool {
 
 func isRestartNote(note string) bool { return strings.HasPrefix(note, string(ops.BrokerRestarted)+":") }
 
-// addLastInspection adds what only an inspection can find, unless its cause is visibly gone.
-func (h *handler) addLastInspection(ctx context.Context, report *ops.Report) {
+// addLastInspection adds what only an inspection can find, unless its cause is visibly gone. The
+// journal can be nil.
+func (h *handler) addLastInspection(report *ops.Report, journal *overview.Journal) {
 	last := optional.OrZero(h.lastInspection.Load())
 	messagesWait := report.Waiting > 0
 	if messagesWait && optional.OrZero(h.brokerLostAt.Load()).After(last.at) {
@@ -156,7 +158,7 @@ func (h *handler) addLastInspection(ctx context.Context, report *ops.Report) {
 	}
 	for _, f := range last.report.Findings {
 		canBeLate := f.Code == ops.BrokerRestarted && messagesWait
-		isAtRisk := f.Code == ops.BacklogAtRisk && h.mayHoldBack(ctx, report, strings.TrimPrefix(f.Object, "queue "))
+		isAtRisk := f.Code == ops.BacklogAtRisk && mayHoldBack(report, journal, strings.TrimPrefix(f.Object, "queue "))
 		if canBeLate || isAtRisk {
 			report.Findings = append(report.Findings, f)
 		}
@@ -169,8 +171,7 @@ func (h *handler) addLastInspection(ctx context.Context, report *ops.Report) {
 }
 
 // mayHoldBack reports whether a queue's consumers hold back, or the journal can't tell.
-func (h *handler) mayHoldBack(ctx context.Context, report *ops.Report, queue string) bool {
-	journal := h.startLoadingExtras(ctx, optionalDataTimeout)().Journal
+func mayHoldBack(report *ops.Report, journal *overview.Journal, queue string) bool {
 	if journal == nil {
 		return true
 	}

@@ -53,7 +53,7 @@ whenParsed(() => localize(document));
 // The second click of a double click could reach another replica, or the next page.
 addEventListener("click", (event) => {
   if (event.detail > 1 && event.target.closest("[data-once]")) event.preventDefault();
-});
+}, { capture: true });
 
 // Delays are nanoseconds in BigInts, because a Number has too few bits.
 const second = 10n ** 9n;

@@ -99,7 +99,7 @@ func (s *site) proxyAPI(before func(*http.Request)) {
 	s.serve(operator, nil)
 }
 
-func TestFaultLongOpenPagesFindAnOverdueTimer(t *testing.T) {
+func TestFaultOpenPagesFindAnOverdueTimer(t *testing.T) {
 	t.Parallel()
 	s, timers := newSite(t, nil), newTimerSite(t)
 	s.serve(s.operator, func(c *ladderui.Config) { c.Timers, c.Database = timers.timers, timers.pool })
