@@ -21,6 +21,8 @@ type group struct {
 	Selection selection
 }
 
+func (g *group) ShownValues() []overview.Value { return overview.ValuesNotIn(g.Label, g.Values) }
+
 // ValueLink returns the URL of the group's messages with this host or word.
 func (g *group) ValueLink(v overview.Value) template.URL {
 	return g.Selection.Link("messages", "search", v.Text)

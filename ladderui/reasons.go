@@ -64,6 +64,8 @@ func (r *reasonRow) Link(p period) template.URL {
 	return pageURL("history", "queue", r.Queue, "group", r.ID, "period", p.Name)
 }
 
+func (r *reasonRow) ShownValues() []overview.Value { return overview.ValuesNotIn(r.Label, r.Values) }
+
 // ValueLink returns the URL of the list that has most of the messages with this host or word.
 func (r *reasonRow) ValueLink(v overview.Value) template.URL {
 	if 2*v.Failed >= v.Messages {

@@ -102,21 +102,25 @@ func printQueueGroups(ctx context.Context, flags *ladderFlags, out io.Writer, o 
 	}
 	if queue == "" {
 		groups := readGroups(ctx, o, report, parkingQueueOf(report)).byQueue[report.Parking.Queue]
-		return printGroups(out, "destination", groups, func(g overview.Group) string { return overview.BindingHint(g.Label, report) })
+		return printGroups(out, "destination", groups, func(g overview.Group, _ string) []string {
+			return []string{overview.BindingHint(g.Label, report)}
+		})
 	}
 	groups := readGroups(ctx, o, report, nonEmptyFailedQueues(report, queue)).byQueue[ladder.FailedQueue(queue)]
-	return printGroups(out, "reason", groups, func(g overview.Group) string { return describeValues(g.Values) })
+	return printGroups(out, "reason", groups, func(g overview.Group, label string) []string {
+		return []string{describeValues(label, g.Values)}
+	})
 }
 
-func printGroups(out io.Writer, kind string, groups []overview.Group, note func(overview.Group) string) error {
+func printGroups(out io.Writer, kind string, groups []overview.Group, notes func(g overview.Group, label string) []string) error {
 	columns := []column{
 		{title: "all messages by " + kind, minWidth: reasonColumn.minWidth},
 		countColumn("messages", 0),
 		{title: "first", minor: 1},
 		{title: "last", minor: 2},
 	}
-	return printLargest(out, columns, groups, func(g overview.Group) ([]any, []string) {
-		cells := []any{reasonCell(g.Label), humanize.Number(g.Messages), timeIfKnown(g.First), timeIfKnown(g.Last)}
-		return cells, []string{note(g)}
-	})
+	cells := func(g overview.Group) []any {
+		return []any{reasonCell(g.Label), humanize.Number(g.Messages), timeIfKnown(g.First), timeIfKnown(g.Last)}
+	}
+	return printLargest(out, columns, groups, cells, notes)
 }

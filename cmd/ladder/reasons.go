@@ -27,12 +27,8 @@ func printReasons(out io.Writer, reasons []*overview.Reason, hasJournal, hasFail
 		countColumn("attempts", 2),
 		{title: "since", minor: 1},
 	}
-	return printNotedRows(out, columns, reasons, func(r *overview.Reason) ([]any, []string) {
-		note := describeValues(r.Values)
-		if r.Retrying+r.Failed == 0 {
-			note = humanize.Count(r.Attempts, "failed attempt") + " in the last hour"
-		}
-		cells := []any{
+	cells := func(r *overview.Reason) []any {
+		return []any{
 			reasonCell(r.Label),
 			r.Queue,
 			countIfKnown(r.Retrying, hasJournal),
@@ -40,8 +36,16 @@ func printReasons(out io.Writer, reasons []*overview.Reason, hasJournal, hasFail
 			countIfKnown(r.Attempts, hasJournal),
 			timeIfKnown(r.Since),
 		}
-		return cells, []string{note, describeKeys(r)}
-	})
+	}
+	return printNotedRows(out, columns, reasons, cells, reasonNotes)
+}
+
+// reasonNotes returns the lines below a reason's row. The label is the one that the row shows.
+func reasonNotes(r *overview.Reason, label string) []string {
+	if r.Retrying+r.Failed == 0 {
+		return []string{humanize.Count(r.Attempts, "failed attempt") + " in the last hour"}
+	}
+	return []string{describeValues(label, r.Values), describeKeys(r)}
 }
 
 // printRetryReasons sums up the waiting retries that match a list's filters.
@@ -50,40 +54,41 @@ func printRetryReasons(out io.Writer, r journalView) error {
 	reasons := overview.Reasons(summary, r.At, nil, nil)
 	reasons = slices.DeleteFunc(reasons, func(r *overview.Reason) bool { return r.Retrying == 0 })
 	columns := []column{reasonColumn, nameColumn("queue", 0), countColumn("retrying", 0), {title: "since", minor: 1}}
-	return printLargest(out, columns, reasons, func(r *overview.Reason) ([]any, []string) {
-		cells := []any{reasonCell(r.Label), r.Queue, humanize.Number(r.Retrying), timeIfKnown(r.Since)}
-		notes := []string{describeValues(r.Values), describeKeys(r)}
-		return cells, notes
-	})
+	cells := func(r *overview.Reason) []any {
+		return []any{reasonCell(r.Label), r.Queue, humanize.Number(r.Retrying), timeIfKnown(r.Since)}
+	}
+	return printLargest(out, columns, reasons, cells, reasonNotes)
 }
 
 // printLargest is like printNotedRows, but stops after maxReasons rows.
-func printLargest[T any](out io.Writer, columns []column, list []T, row func(T) (cells []any, notes []string)) error {
-	err := printNotedRows(out, columns, list[:min(len(list), maxReasons)], row)
+func printLargest[T any](out io.Writer, columns []column, list []T, cells func(T) []any, notes func(row T, label string) []string) error {
+	err := printNotedRows(out, columns, list[:min(len(list), maxReasons)], cells, notes)
 	if len(list) > maxReasons {
 		fmt.Fprintf(out, "and %d more\n", len(list)-maxReasons)
 	}
 	return err
 }
 
-// printNotedRows prints an empty line and a table. Each row can have notes below it.
-func printNotedRows[T any](out io.Writer, columns []column, list []T, row func(T) (cells []any, notes []string)) error {
+// printNotedRows prints an empty line and a table. Each row can have notes below it. The
+// function notes gets the row's first cell as it is printed, because a terminal can shorten it.
+func printNotedRows[T any](out io.Writer, columns []column, list []T, cells func(T) []any, notes func(row T, label string) []string) error {
 	if len(list) == 0 {
 		return nil
 	}
 	var text strings.Builder
 	t := newTable(redirect(out, &text), "", columns...)
-	notes := [][]string{nil} // the heading has no note
-	for _, value := range list {
-		cells, below := row(value)
-		t.row(cells...)
-		notes = append(notes, below)
+	for _, row := range list {
+		t.row(cells(row)...)
 	}
 	err := t.Flush()
 	fmt.Fprintln(out)
 	for i, line := range slices.Collect(strings.Lines(text.String())) {
 		fmt.Fprint(unescaped(out), line)
-		for _, note := range notes[i] {
+		if i == 0 {
+			continue // the heading has no notes
+		}
+		label, _, _ := strings.Cut(line, strings.Repeat(" ", columnGap))
+		for _, note := range notes(list[i-1], label) {
 			if note = escapeControls(note, ""); note != "" {
 				printWrapped(out, "  ", "  ", cell{text: note, short: truncate(note, 2*t.screen.width)})
 			}
@@ -92,9 +97,9 @@ func printNotedRows[T any](out io.Writer, columns []column, list []T, row func(T
 	return err
 }
 
-func describeValues(values []overview.Value) string {
+func describeValues(label string, values []overview.Value) string {
 	var texts []string
-	for _, v := range values {
+	for _, v := range overview.ValuesNotIn(label, values) {
 		text := v.Text + " (" + humanize.Number(v.Messages) + ")"
 		if !v.Since.IsZero() {
 			text += " since " + formatShortTime(v.Since)

@@ -135,7 +135,7 @@ func TestStatusSaysWhoFailsAndWhy(t *testing.T) {
 	assert.True(t, hasFinding(shown.Problems, ops.ParkingNotEmpty))
 
 	for line, summary := range map[string]string{
-		"failed list webhooks": "\n  globex.example (2)", "retries list": "\n  acme.example (3) since", "parking list": "Did you mean welcome?",
+		"failed list webhooks": "\nPOST https://globex.example/…: 503", "retries list": "\n  acme.example (3) since", "parking list": "Did you mean welcome?",
 	} {
 		eventually(t, func() bool {
 			return strings.Contains(onTerminal(t, slices.Concat(s.flags, strings.Fields(line+" --limit 1"))...).out, summary)

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/rabbitladder/ladder/internal/text/cause"
 )
 
 // A Value counts the messages whose error text contains a certain value. A value is a variable
@@ -16,6 +18,16 @@ type Value struct {
 	Since    time.Time `json:"since,omitzero"`
 	// Failed is how many of the messages of a [Reason] are in a failed queue.
 	Failed int `json:"-"`
+}
+
+// ValuesNotIn returns the values that are worth printing below a label. It leaves out each host or
+// word that the label shows anyway, such as "int64" in "cannot unmarshal string into int64".
+func ValuesNotIn(label string, values []Value) []Value {
+	general, words := cause.Of(label)
+	_, hosts := cause.WithoutHosts(general)
+	return slices.DeleteFunc(slices.Clone(values), func(v Value) bool {
+		return slices.Contains(hosts, v.Text) || slices.Contains(words, v.Text)
+	})
 }
 
 // A valueCounter counts values by their text. A nil valueCounter is ready to use.
