@@ -15,6 +15,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/rabbitladder/ladder/internal/optional"
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -83,7 +84,7 @@ func (r journalRequest) read(ctx context.Context, flags *ladderFlags, parsed *ko
 		Filters:    filter.conditions,
 	}
 	view := journalView{Journal: j, query: query, limit: limit}
-	if err == nil && r.queue != nil && len(notedQueues(j, ops.Query{Queue: *r.queue})) == 0 {
+	if err == nil && r.queue != nil && len(overview.NotedQueues(j, ops.Query{Queue: *r.queue})) == 0 {
 		if !since.IsZero() {
 			j = nil // the queue can have earlier notes
 		}

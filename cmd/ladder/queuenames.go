@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -68,32 +68,12 @@ func (f *ladderFlags) describeIfMissing(ctx context.Context, o *ops.Operator, qu
 		j, _ = o.JournalReader(time.Time{}).Read(ctx) // without a journal, fewer names are known
 	}
 	if j != nil {
-		known = append(known, notedQueues(j, ops.Query{})...)
+		known = append(known, overview.NotedQueues(j, ops.Query{})...)
 	}
 	if slices.Contains(known, queue) {
 		return fmt.Sprintf("the queue %q no longer exists.", queue)
 	}
 	return describeUnknownQueue(queue, known)
-}
-
-// notedQueues returns the queues of the matching notes, holds and actions.
-func notedQueues(j *ops.Journal, q ops.Query) []string {
-	queues := map[string]bool{}
-	for n := range j.History(q) {
-		queues[n.Queue] = true
-		if q.Queue != "" {
-			break // all other notes have the same queue
-		}
-	}
-	for _, h := range j.Holds(q) {
-		queues[h.Queue] = true
-	}
-	for _, a := range j.Actions(q) {
-		if a.Queue != "" && a.Kind != ops.ActionResume { // a resume is noted even for a mistyped name
-			queues[consumerQueueOf(a.Queue)] = true
-		}
-	}
-	return slices.Collect(maps.Keys(queues))
 }
 
 // explainMissingQueue prints a plain sentence in place of err, if err arose because one of the

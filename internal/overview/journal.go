@@ -5,8 +5,10 @@ import (
 	"maps"
 	"slices"
 	"sort"
+	"strings"
 	"time"
 
+	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/text/cause"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -129,6 +131,26 @@ func (d *Journal) queueNames() []string {
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
+}
+
+// NotedQueues returns the queues of the matching notes, holds and actions.
+func NotedQueues(j *ops.Journal, q ops.Query) []string {
+	queues := map[string]bool{}
+	for n := range j.History(q) {
+		queues[n.Queue] = true
+		if q.Queue != "" {
+			break // all other notes have the same queue
+		}
+	}
+	for _, h := range j.Holds(q) {
+		queues[h.Queue] = true
+	}
+	for _, a := range j.Actions(q) {
+		if a.Queue != "" && a.Kind != ops.ActionResume { // a resume is noted even for a mistyped name
+			queues[strings.TrimSuffix(a.Queue, ladder.FailedQueue(""))] = true
+		}
+	}
+	return slices.Collect(maps.Keys(queues))
 }
 
 // findStreaks finds the latest streak of each group and host.
