@@ -12,6 +12,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
@@ -128,6 +129,44 @@ type noteList struct {
 	Search noteSearch
 	Notes  []ops.Note
 	Total  int
+	// UnknownQueue is nil unless the list is empty, and the search names a queue that is not known.
+	UnknownQueue *unknownQueue
+}
+
+// An unknownQueue is a queue that neither the journal nor the broker's report has.
+type unknownQueue struct {
+	// Unchecked is true if the broker could not list its queues, so the queue may exist.
+	Unchecked bool
+	Nearest   string // the known queue that the user probably meant, or ""
+}
+
+// checkQueue returns nil if the name is empty or belongs to a known queue. It asks the broker only
+// if the journal does not know the queue.
+func (h *handler) checkQueue(r *request, j *ops.Journal, name string) *unknownQueue {
+	if name == "" || len(overview.NotedQueues(j, ops.Query{Queue: name})) > 0 {
+		return nil
+	}
+	withoutSuffix := func(queue string) string { return strings.TrimSuffix(queue, ladder.FailedQueue("")) }
+	var known []string
+	report, err := h.queueCountsForPage(r)
+	if err == nil {
+		for _, q := range report.Queues {
+			known = append(known, withoutSuffix(q.Queue))
+		}
+		for _, q := range report.FailedQueues {
+			known = append(known, withoutSuffix(q.Queue))
+		}
+	}
+	name = withoutSuffix(name)
+	if slices.Contains(known, name) {
+		return nil
+	}
+	known = append(known, overview.NotedQueues(j, ops.Query{})...)
+	slices.Sort(known)
+	return &unknownQueue{
+		Unchecked: err != nil || report.FailedQueues == nil,
+		Nearest:   suggest.ClosestName(name, slices.Compact(known)),
+	}
 }
 
 // From and To return the positions of the page's first and last note in the list, counted from 1.
@@ -229,6 +268,9 @@ func (h *handler) showRetrying(r *request) (any, error) {
 			page.Total++
 		}
 	})
+	if page.Total == 0 {
+		page.UnknownQueue = h.checkQueue(r, j, s.Queue)
+	}
 	reasons := overview.Reasons(d, s.Period.start(d.At), nil, nil)
 	reasons = slices.DeleteFunc(reasons, func(r *overview.Reason) bool {
 		otherGroup := s.Group != "" && r.ID != s.Group
@@ -306,6 +348,9 @@ func (h *handler) showHistory(r *request) (any, error) {
 	page.TotalActions = len(page.Actions)
 	page.Actions = page.Actions[:min(len(page.Actions), maxShownActions)]
 	page.readNotes(s.history(j))
+	if page.Total == 0 {
+		page.UnknownQueue = h.checkQueue(r, j, s.Queue)
+	}
 	if s.ID != "" {
 		if slices.ContainsFunc(page.Notes, func(n ops.Note) bool { return n.Kind == ops.NoteFailed }) {
 			page.failedQueues = h.listableFailedQueues(r)

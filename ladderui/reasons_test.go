@@ -3,6 +3,9 @@ package ladderui_test
 import (
 	"fmt"
 	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +16,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/journal"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -45,5 +50,53 @@ func TestValuesThatTheReasonShowsAreLeftOut(t *testing.T) {
 	group := found(s.content("failed"), `href="(messages\?group=[^"]+)"`)[0]
 	for _, path := range []string{"retrying", "failed", group} {
 		assert.Equal(t, []string{"c0", "c1"}, found(s.content(path), `search=\w+">(\w+)</a> <b>`), path)
+	}
+}
+
+func TestMisspeltQueueIsNotShownAsHealthy(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.withJournal()
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: "billing"}))
+	s.note(1, func(int) journal.Note {
+		return journal.Note{Kind: journal.Failed, Time: time.Now().Add(-3 * time.Hour).UnixMilli(), Queue: "deleted", ID: "a", Attempt: 1}
+	})
+	s.until(func(r *ops.Report) bool { return len(r.Queues) == 1 })
+	check := func(queue, want string) {
+		t.Helper()
+		for _, path := range []string{"retrying?queue=", "history?queue=", "history?id=b&queue="} {
+			page := s.content(path + queue)
+			warnings := found(page, `(?s)<p class="alert warn">(.*?)</p>`)
+			assert.Equal(t, want, plainly(strings.Join(warnings, "")), path+queue)
+			isGreen := want == "" && strings.HasPrefix(path, "retrying")
+			assert.Equal(t, isGreen, strings.Contains(page, "alert calm"), path+queue)
+		}
+	}
+	for _, known := range []string{"", "billing", "billing.failed", "deleted", "deleted.failed"} {
+		check(known, "")
+	}
+	check("biling", `No queue "biling" is known in this ladder. Did you mean billing ?`)
+	check("deletde.failed", `No queue "deletde.failed" is known in this ladder. Did you mean deleted ?`)
+	check("other", `No queue "other" is known in this ladder.`)
+	assert.Equal(t, []string{"history?period=day&queue=billing&search=x"},
+		found(s.content("history?period=day&queue=biling&search=x"), `Did you mean <a href="([^"]+)"`))
+
+	api, err := url.Parse(brokertest.For(t).Broker.ManagementURL())
+	require.NoError(t, err)
+	failing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasSuffix(r.URL.Path, s.operator.Ladder().JournalStream()) {
+			http.Error(w, "only the journal can be looked up", http.StatusInternalServerError)
+			return
+		}
+		httputil.NewSingleHostReverseProxy(api).ServeHTTP(w, r)
+	}))
+	t.Cleanup(failing.Close)
+	for _, managementURL := range []string{"", failing.URL} {
+		operator, err := ops.New(ops.Config{Ladder: s.operator.Ladder(), Connection: fixture.Patient(s.url), ManagementURL: managementURL})
+		require.NoError(t, err)
+		t.Cleanup(operator.Close)
+		s.serve(operator, nil)
+		check("deleted", "")
+		check("billing", `The journal has no note about a queue "billing", and the page could not check whether that queue exists.`)
 	}
 }

@@ -133,7 +133,7 @@ func (d *Journal) queueNames() []string {
 	return slices.Compact(names)
 }
 
-// NotedQueues returns the queues of the matching notes, holds and actions.
+// NotedQueues returns the queues of the matching notes, holds, held or busy keys, and actions.
 func NotedQueues(j *ops.Journal, q ops.Query) []string {
 	queues := map[string]bool{}
 	for n := range j.History(q) {
@@ -144,6 +144,13 @@ func NotedQueues(j *ops.Journal, q ops.Query) []string {
 	}
 	for _, h := range j.Holds(q) {
 		queues[h.Queue] = true
+	}
+	keys, _ := j.HeldKeys(q)
+	for _, k := range keys {
+		queues[k.Queue] = true
+	}
+	for queue := range j.BusyKeys(q) {
+		queues[queue] = true
 	}
 	for _, a := range j.Actions(q) {
 		if a.Queue != "" && a.Kind != ops.ActionResume { // a resume is noted even for a mistyped name
