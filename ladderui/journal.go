@@ -20,8 +20,9 @@ import (
 
 // These constants limit the lists on the pages for retries and history, but not the CSV downloads.
 const (
-	notesPerPage = 50
-	maxNotePages = 200
+	notesPerPage    = 50
+	maxNotePages    = 200
+	maxRetryReasons = 20
 )
 
 // A noteSearch contains the URL parameters that select journal notes. A note records one event,
@@ -276,7 +277,7 @@ func (h *handler) showRetrying(r *request) (any, error) {
 		otherGroup := s.Group != "" && r.ID != s.Group
 		return r.Retrying == 0 || otherGroup
 	})
-	page.Reasons = newReasonTable(reasons, 2*maxOverviewReasons, d, s.Period)
+	page.Reasons = newReasonTable(reasons, maxRetryReasons, d, nil, s.Period)
 	return page, nil
 }
 

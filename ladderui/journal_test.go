@@ -339,7 +339,7 @@ func BenchmarkOverview(b *testing.B) {
 	})
 	db.exec(`INSERT INTO ladder.timers SELECT 'reminder', 'key-' || i, now() + (3600 + i * 2) * interval '1 s', gen_random_uuid(), '', '{}', '' FROM generate_series(1, 1000000) AS i`)
 	db.exec(`VACUUM ANALYZE ladder.timers`)
-	measure("full", "100,000 failed", `<b class="warn">1,000,000</b>`, "1,000,000 timers", "90 more reasons")
+	measure("full", "100,000 failed", `<b class="warn">1,000,000</b>`, "1,000,000 timers", "50 queues")
 }
 
 func TestStoppedQueueAndWaitingMessagesOnThePage(t *testing.T) {

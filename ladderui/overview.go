@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	maxOverviewReasons  = 10
+	maxOverviewReasons  = 50
 	maxOverviewFindings = 5
 )
 
@@ -87,11 +87,12 @@ func (h *handler) newReasonsSection(r *request, report *ops.Report, b *dashboard
 			page.Failed = append(page.Failed, g)
 		}
 	}
-	all := overview.Reasons(b.Journal, b.Period.start(time.Now()), groupsByQueue(page.Failed), report.Queues)
+	failed := groupsByQueue(page.Failed)
+	all := overview.Reasons(b.Journal, b.Period.start(time.Now()), failed, report.Queues)
 	all = slices.DeleteFunc(all, func(r *overview.Reason) bool { return !b.Includes(r.Queue) })
 	page.ScanAge = newScanAge(page.Failed...)
 	markUncertain(all, page.ScanAge.Changed)
-	page.Reasons = newReasonTable(all, maxOverviewReasons, b.Journal, b.Period)
+	page.Reasons = newReasonTable(all, maxOverviewReasons, b.Journal, failed, b.Period)
 	page.Reasons.HasFailedColumn = report.FailedQueues != nil
 	incomplete := slices.DeleteFunc(page.Failed, func(g groupedQueue) bool {
 		isComplete := !g.Ungrouped() && g.Queue.Unacked == 0

@@ -100,3 +100,39 @@ func TestMisspeltQueueIsNotShownAsHealthy(t *testing.T) {
 		check("billing", `The journal has no note about a queue "billing", and the page could not check whether that queue exists.`)
 	}
 }
+
+func TestOneBugInSeveralQueuesHasOneRow(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.withJournal()
+	recently := time.Now().Add(-time.Minute)
+	var notes []journal.Note
+	add := func(n int, queue, reason string) {
+		for range n {
+			notes = append(notes, retryNote(queue, reason, len(notes), recently))
+		}
+	}
+	add(12, "billing", "customer c1 is gone")
+	add(11, "hooks", "customer c2 is gone")
+	add(30, "hooks", "timeout")
+	earlier := retryNote("hooks", "timeout", -1, time.Now().Add(-5*time.Hour))
+	earlier.Kind, earlier.Next = journal.Failed, 0
+	notes = append(notes, earlier)
+	for i := range 55 {
+		add(1, "hooks", "no template "+strings.Repeat("x", i+1))
+	}
+	s.note(len(notes), func(i int) journal.Note { return notes[i] })
+
+	s.reasons("customer … is gone billing 12 retrying hooks 11 retrying In billing: c1 12")
+	visible, collapsed, _ := strings.Cut(s.content(""), "<summary>52 more reasons</summary>")
+	rows := found(visible, `(?s)<tr data-key="g\w+">(.*?)</tr>`)
+	require.Len(t, rows, 5)
+	assert.Regexp(t, `^customer .* 2 queues 23 0 from 0 to \d+, at most 23 .* new$`, plainly(rows[0]))
+	assert.Regexp(t, `^timeout hooks 30 .* UTC$`, plainly(rows[4]), "it has also failed before the last hour")
+	assert.Equal(t, 45, strings.Count(collapsed, "<tr data-key="))
+	assert.Contains(t, collapsed, "7 more reasons: see")
+	assert.Regexp(t, `^timeout .* new$`, plainly(found(s.content("?period=day"), `(?s)<tr data-key="g\w+">(.*?)</tr>`)[0]))
+
+	link := found(rows[0], `href="([^"]+)"`)[0]
+	assert.Contains(t, plainly(s.content(link)), "23 messages the next one first")
+}

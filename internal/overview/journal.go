@@ -17,6 +17,8 @@ import (
 // attempts. It is immutable once built.
 type Journal struct {
 	At time.Time
+	// From is zero unless the journal has lost its older notes; see [ops.Journal].From.
+	From time.Time
 	// Retrying counts the messages that wait for a retry, and Overdue counts those among them whose
 	// retry is late. Last is the latest due time of a retry that is not overdue.
 	Retrying, Overdue int
@@ -64,6 +66,7 @@ func SummarizeJournal(j *ops.Journal, retries ops.Query, each func(ops.Note)) *J
 	lastHour := ops.Query{Filters: []ops.Filter{{Since: j.At.Add(-time.Hour)}}}
 	d := &Journal{
 		At:              j.At,
+		From:            j.From,
 		retriesByQueue:  map[string]int{},
 		retriesByReason: map[reasonKey]*retryGroup{},
 		streaks:         map[streakKey]streak{},
@@ -187,6 +190,18 @@ func (d *Journal) Failures(since time.Time) []ops.Failures {
 		all = d.recentFailures
 	}
 	return all[sort.Search(len(all), func(i int) bool { return !all[i].From.Before(since) }):]
+}
+
+// ReasonsBefore returns the IDs of the reasons for which an attempt has failed before a time.
+func (d *Journal) ReasonsBefore(t time.Time) map[string]bool {
+	ids := map[string]bool{}
+	known := causeCache{}
+	for _, f := range d.hourlyFailures {
+		if f.First.Before(t) {
+			ids[known.parse(f.Cause).id] = true
+		}
+	}
+	return ids
 }
 
 // A parsedCause is an error text from the journal, split into the hosts of its URLs and the
