@@ -21,11 +21,8 @@ type findingsPage struct {
 	InspectedAt   time.Time // when this replica last read messages for its findings; can be zero
 }
 
-// IsOutdated reports whether a finding is from an inspection that renewals can't repeat, and that
-// is older than their surveys.
-func (p findingsPage) IsOutdated(f finding) bool {
-	return needsInspection(f.Finding) && time.Since(p.InspectedAt) > surveyInterval
-}
+// IsInspectionOld reports whether the last inspection is older than the surveys of renewals.
+func (p findingsPage) IsInspectionOld() bool { return time.Since(p.InspectedAt) > surveyInterval }
 
 // A finding is a problem from an inspection, with the buttons and links that help to fix it.
 type finding struct {
@@ -110,6 +107,9 @@ func newFindings(report *ops.Report, timers []finding, queues []queue, mayChange
 		Stranded: report.Stranded,
 	}
 }
+
+// NeedsInspection reports whether a renewal can only repeat the finding, and not check it.
+func (f finding) NeedsInspection() bool { return needsInspection(f.Finding) }
 
 func (f finding) isAboutMessages() bool {
 	return f.Code == ops.FailedNotEmpty || f.Code == ops.ParkingNotEmpty

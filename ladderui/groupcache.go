@@ -71,6 +71,16 @@ func (c *groupCache) invalidate(queue string) {
 	}
 }
 
+// forgetEmpty drops the groups of an empty queue, so that they don't return with its next message.
+// A renewal first waits a while, because a queue can look empty while somebody reads it.
+func (c *groupCache) forgetEmpty(queue string, isRenewal bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !isRenewal || time.Since(c.byQueue[queue].usedAt) > 30*time.Second {
+		delete(c.byQueue, queue)
+	}
+}
+
 func (r cachedGroups) isUnused() bool { return time.Since(r.usedAt) > maxUnusedTime }
 
 // isValidFor reports whether the groups can be reused for a queue with the given version. The

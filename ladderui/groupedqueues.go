@@ -81,43 +81,14 @@ func (g groupedQueue) Ungrouped() bool {
 	return len(g.Groups) == 0 && g.Queue.mayHaveMessages()
 }
 
-// A scanAge tells an open page how old the groups of some queues are.
-type scanAge struct {
-	Queues int // how many queues have messages
-	// Oldest is the time of the oldest groups, or zero if there are none.
-	Oldest time.Time
-	// Changed and Unread name the queues that need a scan, and that had one or none before.
-	// ChangedSince is the time of the oldest groups among Changed.
-	Changed, Unread []string
-	ChangedSince    time.Time
-}
-
-func newScanAge(queues ...groupedQueue) scanAge {
-	age := scanAge{Queues: len(queues)}
-	newestFirst := func(a, b groupedQueue) int { return b.ScannedAt.Compare(a.ScannedAt) }
-	for _, g := range slices.SortedStableFunc(slices.Values(queues), newestFirst) {
-		if !g.ScannedAt.IsZero() {
-			age.Oldest = g.ScannedAt
-		}
-		switch {
-		case g.NeedsScan && g.ScannedAt.IsZero():
-			age.Unread = append(age.Unread, g.Queue.Name)
-		case g.NeedsScan:
-			age.Changed = append(age.Changed, g.Queue.Name)
-			age.ChangedSince = g.ScannedAt
-		}
-	}
-	return age
-}
-
-func (g groupedQueue) ScanAge() scanAge { return newScanAge(g) }
-
 // groupQueues groups each queue's messages, and returns the fullest queue first. It omits queues
 // that are known to be empty.
 func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.Backlog) (all []groupedQueue) {
 	for _, q := range queues {
 		if q.mayHaveMessages() {
 			all = append(all, groupedQueue{Queue: q, TooLarge: q.length() > overview.MaxGroupedMessages})
+		} else {
+			h.groupCache.forgetEmpty(q.Name, r.isRenewal)
 		}
 	}
 	slices.SortStableFunc(all, func(a, b groupedQueue) int { return cmp.Compare(b.Queue.length(), a.Queue.length()) })
@@ -206,17 +177,6 @@ func (g *groupedQueue) setGroups(r cachedGroups) {
 		g.Queue.Ready = r.Length
 		g.Queue.Unacked = min(g.Queue.Unacked, unscanned)
 		g.groupSummary = newGroupSummary(r.Groups, r.Length, ops.Scan{}, g.Queue, selection{Queue: g.Queue.Name})
-	}
-}
-
-// keepGroups sets the groups of the last scan, if there was one, although the queue may have
-// changed since.
-func (g *groupedQueue) keepGroups(last cachedGroups, now queueVersion) {
-	current := g.Queue
-	g.setGroups(last)
-	if last.scannedAt.IsZero() || last.version.differsFrom(now) {
-		g.Queue = current
-		g.NeedsScan = true
 	}
 }
 

@@ -156,6 +156,9 @@ func (h *handler) navLinks(report *ops.Report, s extras) (links []navLink) {
 			if *n > 0 && slices.Contains(canBeBad, name) {
 				l.Class = "bad"
 			}
+			if *n > 0 && name == "retrying" {
+				l.Class = "warn"
+			}
 		}
 		if h.hasPage(name) {
 			links = append(links, l)

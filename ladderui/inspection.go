@@ -20,6 +20,8 @@ const (
 	surveyInterval = 30 * time.Second
 	// minSurveyInterval applies instead if the numbers contradict the survey.
 	minSurveyInterval = 3 * time.Second
+	// While a slow survey runs, renewals use the previous one up to this age.
+	maxSurveyAge = time.Minute
 )
 
 // An inspection is the result of checking the broker and the timers.
@@ -63,13 +65,14 @@ func (h *handler) check(ctx context.Context, ask func(context.Context) (*ops.Rep
 	if err != nil {
 		return inspection{}, err
 	}
-	return inspection{report: report, timers: <-timers, at: time.Now(), attention: needingAttention(report)}, nil
+	return inspection{report: report, timers: <-timers, at: time.Now()}, nil
 }
 
-// inspectForLoad shares its result with the renewals, which must not be older than the page.
+// inspectForLoad shares its result, so that a renewal never shows older findings than the load did.
 func (h *handler) inspectForLoad(ctx context.Context) (inspection, error) {
 	found, err := h.check(ctx, h.inspectBroker)
 	if err == nil && ctx.Err() == nil {
+		found.attention = needingAttention(found.report)
 		h.surveyCache.set(found)
 	}
 	return found, err
@@ -121,21 +124,23 @@ func (h *handler) inspectForRenewal(ctx context.Context) (inspection, error) {
 	return found, nil
 }
 
-// sharedSurvey repeats the survey early if other things need attention by now. Otherwise a page
-// could say that there are no problems above a paused queue.
+// sharedSurvey repeats the survey early if the current counts contradict it. Otherwise a page could
+// say that there are no problems above a paused queue.
 func (h *handler) sharedSurvey(ctx context.Context, attention []string) (inspection, error) {
 	survey := func(ctx context.Context) (inspection, error) {
 		found, err := h.check(ctx, h.Operator.Survey)
-		found.attention = attention // a glance can differ from a survey for good, but not from a glance
+		// Store the facts of the counts. Those of the survey could always differ from them, and the
+		// survey would then be repeated all the time.
+		found.attention = attention
 		return found, err
 	}
-	found, err := h.surveyCache.get(ctx, &h.background, 2*surveyInterval, survey)
+	found, err := h.surveyCache.get(ctx, &h.background, maxSurveyAge, survey)
 	isContradicted := err == nil && !slices.Equal(found.attention, attention)
 	if !isContradicted || time.Since(found.at) < minSurveyInterval {
 		return found, err
 	}
 	h.surveyCache.invalidate()
-	return h.surveyCache.get(ctx, &h.background, 2*surveyInterval, survey)
+	return h.surveyCache.get(ctx, &h.background, maxSurveyAge, survey)
 }
 
 // needsInspection reports whether a survey can't make the finding.

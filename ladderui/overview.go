@@ -1,7 +1,6 @@
 package ladderui
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -34,7 +33,10 @@ type overviewPage struct {
 // A reasonsSection is the lower part of the overview. It shows why messages failed or were parked.
 type reasonsSection struct {
 	Reasons reasonTable
-	ScanAge scanAge // of the failed queues
+	Stale   staleGroups // of the failed queues
+	// ReadAt is when this replica last grouped the failed messages, and zero if it never has. It is
+	// nil if there are no failed messages.
+	ReadAt *time.Time
 	// Board is shown below the reasons. It is nil on a queue's page, which shows it above them.
 	Board *dashboard
 	// Failed lists the first few failed queues whose messages Reasons does not count in full, for
@@ -90,26 +92,18 @@ func (h *handler) newReasonsSection(r *request, report *ops.Report, b *dashboard
 	failed := groupsByQueue(page.Failed)
 	all := overview.Reasons(b.Journal, b.Period.start(time.Now()), failed, report.Queues)
 	all = slices.DeleteFunc(all, func(r *overview.Reason) bool { return !b.Includes(r.Queue) })
-	page.ScanAge = newScanAge(page.Failed...)
-	markUncertain(all, page.ScanAge.Changed)
+	page.Stale = findStaleGroups(page.Failed...)
+	markUncertain(all, page.Stale.Changed)
+	page.ReadAt = h.groupingTime(r, b.OnlyQueue, page.Failed)
 	page.Reasons = newReasonTable(all, maxOverviewReasons, b.Journal, failed, b.Period)
 	page.Reasons.HasFailedColumn = report.FailedQueues != nil
 	incomplete := slices.DeleteFunc(page.Failed, func(g groupedQueue) bool {
 		isComplete := !g.Ungrouped() && g.Queue.Unacked == 0
-		return isComplete || g.NeedsScan // ScanAge names the latter
+		return isComplete || g.NeedsScan // Stale names the latter
 	})
 	page.Failed = incomplete[:min(len(incomplete), maxOverviewFindings)]
 	page.MoreFailed = max(0, len(incomplete)-maxOverviewFindings)
 	return page
-}
-
-// markUncertain marks the reasons whose number of failed messages is from before a change.
-func markUncertain(reasons []*overview.Reason, changedQueues []string) {
-	for _, r := range reasons {
-		if slices.Contains(changedQueues, cmp.Or(r.FailedQueue, ladder.FailedQueue(r.Queue))) {
-			r.Ungrouped = true
-		}
-	}
 }
 
 func groupsByQueue(queues []groupedQueue) map[string][]overview.Group {

@@ -189,8 +189,9 @@ type handler struct {
 	lastReport       atomic.Pointer[ops.Report]  // gives the header the names of the cluster and vhost
 	recentCounts     atomic.Pointer[datedReport] // the last report, unless a change has outdated it
 	surveyCache      cache[inspection]
-	lastInspection   atomic.Pointer[datedReport] // the last one that has read messages
-	brokerLostAt     atomic.Pointer[time.Time]   // when a renewal last failed to reach the broker
+	lastInspection   atomic.Pointer[datedReport] // the last result of Inspect
+	overviewLoadedAt atomic.Pointer[time.Time]
+	brokerLostAt     atomic.Pointer[time.Time] // when a renewal last failed to reach the broker
 	journalCache     cache[*overview.Journal]
 	timerCache       cache[timerSummary]
 	statsCaches      [len(periods)]cache[map[string]ops.Backlog]

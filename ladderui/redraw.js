@@ -1,12 +1,16 @@
 
 // This file changes the page into a fresh one, without disturbing its reader.
 
-// identity says which nodes can stand for each other. It includes the target of a link or a button,
-// so that a control is never reused for another action.
+// The reader sets these attributes, and not the server.
+const isLocal = (name) => name === "open" || name === "data-blocked";
+
+// identity says which nodes can stand for each other. An element without an id or a data-key must
+// have the same attributes, so that a link or a button is never reused for another action.
 function identity(node) {
   if (node.nodeType !== Node.ELEMENT_NODE) return node.nodeName;
-  const changing = ["open", "title", "data-read", "data-blocked"];
-  const attributes = [...node.attributes].filter(({ name }) => !changing.includes(name));
+  const key = node.getAttribute("id") ?? node.dataset.key;
+  if (key) return node.nodeName + " " + key;
+  const attributes = [...node.attributes].filter(({ name }) => !isLocal(name) && name !== "title");
   return JSON.stringify([node.nodeName, ...attributes.map(({ name, value }) => [name, value])]);
 }
 
@@ -43,9 +47,11 @@ function redraw(part, fresh) {
 function redrawNode(old, fresh) {
   if (old.nodeType !== Node.ELEMENT_NODE) return redrawText(old, fresh.data);
   if (knowsMore(old, fresh)) return;
-  for (const name of ["title", "data-read"]) {
-    if (fresh.hasAttribute(name)) old.setAttribute(name, fresh.getAttribute(name));
-    else old.removeAttribute(name);
+  for (const name of old.getAttributeNames()) {
+    if (!fresh.hasAttribute(name) && !isLocal(name)) old.removeAttribute(name);
+  }
+  for (const { name, value } of fresh.attributes) {
+    if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   }
   if (old.isEqualNode(fresh)) return;
   const choice = old.matches("select") ? usersChoice(old) : null;
@@ -78,7 +84,9 @@ function redrawText(node, text) {
 // load balancer. If only such replicas answer for a minute, the first one is probably gone.
 const ignoredSince = new WeakMap();
 function knowsMore(part, fresh) {
-  if (!(Number(part.dataset.read) > Number(fresh.dataset.read))) {
+  const hasReadLater = Number(part.dataset.read) > Number(fresh.dataset.read);
+  const showsWhatWasRead = (node) => node.id !== "findings" || node.querySelector("[data-inspected]");
+  if (!hasReadLater || ![part, fresh].some(showsWhatWasRead)) {
     ignoredSince.delete(part);
     return false;
   }
@@ -101,16 +109,24 @@ function arrange(part, nodes) {
 }
 
 const pointer = { x: -1, y: -1, movedAt: 0, aimedAt: null };
-for (const name of ["pointermove", "pointerdown"]) {
-  addEventListener(name, ({ clientX: x, clientY: y }) => {
-    Object.assign(pointer, { x, y, movedAt: performance.now(), aimedAt: null });
-    for (const button of document.querySelectorAll("[data-blocked]")) {
-      const { left, right, top, bottom } = button.getBoundingClientRect();
-      const isInside = left <= x && x <= right && top <= y && y <= bottom;
-      if (!isInside) button.removeAttribute("data-blocked");
-    }
-  });
+
+function trackPointer({ type, pointerType, clientX, clientY }) {
+  const hasMoved = clientX !== pointer.x || clientY !== pointer.y;
+  if (!hasMoved && type !== "pointerdown") return;
+  pointer.movedAt = performance.now();
+  const canRest = pointerType !== "touch";
+  pointer.x = canRest ? clientX : -1;
+  pointer.y = canRest ? clientY : -1;
+  for (const button of document.querySelectorAll("[data-blocked]")) {
+    const { left, right, top, bottom } = button.getBoundingClientRect();
+    const isInside = left <= pointer.x && pointer.x <= right && top <= pointer.y && pointer.y <= bottom;
+    if (!isInside) button.removeAttribute("data-blocked");
+  }
+  if (!document.querySelector("[data-blocked]")) pointer.aimedAt = null;
 }
+
+// The event pointerover reports a pointer that has not moved since the page was loaded.
+for (const type of ["pointermove", "pointerdown", "pointerover"]) addEventListener(type, trackPointer);
 
 // pointerRests waits while the pointer moves, because it may be on its way to a button.
 async function pointerRests() {

@@ -84,12 +84,39 @@ func TestNoButtonBecomesThatOfAnotherQueue(t *testing.T) {
 
 	require.NoError(t, s.operator.Resume(testwait.Context(t), "audit"))
 	page.until("queue audit", false)
-	page.renew()
 	assert.Empty(t, eval[string](page, underPointer))
 	assert.Equal(t, "BODY", eval[string](page, `document.activeElement.nodeName`))
 
+	page.do(chromedp.MouseEvent(input.DispatchMouseEventTypeMouseMoved, center[0]+1, center[1]))
+	require.NoError(t, s.operator.Resume(testwait.Context(t), "billing"))
+	page.until("queue billing", false)
+	assert.Empty(t, eval[string](page, underPointer), "a hand that trembles still aims at audit")
+
 	page.do(chromedp.MouseEvent(input.DispatchMouseEventTypeMouseMoved, center[0]-200, center[1]))
-	assert.Equal(t, "resume billing", eval[string](page, underPointer), "the button works once the pointer has left it")
+	assert.Equal(t, "resume crm", eval[string](page, underPointer), "the button works once the pointer has left it")
+
+	eval[string](page, `document.body.style.paddingBottom = "100vh"`) // now the page can scroll
+	page.do(chromedp.MouseEvent(input.DispatchMouseEventTypeMouseMoved, center[0], center[1]))
+	require.NoError(t, s.operator.Pause(testwait.Context(t), "audit"))
+	page.sees("queue audit")
+	assert.Equal(t, "resume crm", eval[string](page, underPointer))
+}
+
+func TestARenewalKeepsASelectedError(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.withJournal()
+	retry := func(name string) {
+		require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: name}))
+		s.noteRetry(name, "disk full")
+	}
+	retry("audit")
+	page := s.open("", true)
+	page.sees("disk full")
+	eval[bool](page, `getSelection().selectAllChildren(document.querySelector(".reasons th a")), true`)
+	retry("billing") // the error's link changes
+	page.sees("2 queues")
+	assert.Equal(t, "disk full", eval[string](page, `getSelection().toString()`))
 }
 
 // Each round redraws a random list as another one.
@@ -103,17 +130,16 @@ func TestRedrawGivesTheFreshPageAndKeepsItsRows(t *testing.T) {
 		const row = (key) => '<p data-key="' + key + '">' + random(3) + " of <b>" + key + "</b>" + " x".repeat(random(2)) +
 			'<button value="' + key + '">go</button></p>';
 		const list = () => {
-			const keys = [..."abcdefgh"].filter(() => random(4)).map((key) => [random(100), key]).sort();
+			const keys = [..."abcdefgh"].filter((key) => key === "a" || random(4)).map((key) => [random(100), key]).sort();
 			const fresh = document.createElement("div");
 			fresh.innerHTML = keys.map(([, key]) => row(key) + ["", "\n", "text", "<hr>"][random(4)]).join("");
 			return fresh;
 		};
 		const part = document.body.appendChild(list());
 		for (let round = 0; round < 2000; round++) {
-			const pick = (selector) => (all => all[random(all.length || 1)])(part.querySelectorAll(selector));
+			const pick = (selector) => (all => all[random(all.length)])(part.querySelectorAll(selector));
 			const button = pick("button");
 			const name = pick("b");
-			if (!button) continue;
 			button.focus();
 			getSelection().selectAllChildren(name);
 			const focus = document.activeElement;

@@ -45,15 +45,19 @@ function markTitle() {
   document.title = mark + document.title.replace(/^\(!\) /, "");
 }
 
+function setNotice(problem) {
+  const notice = problem ? "This page is out of date: " + problem : "";
+  if (at("news").textContent !== notice) at("news").textContent = notice; // a screen reader would repeat it
+  markTitle();
+}
+
 async function renew() {
   const { fresh, problem } = await fetchRenewal();
   await pointerRests();
   keepingPlace(() => {
     if (fresh) show(fresh);
-    const notice = problem ? "This page is out of date: " + problem : "";
-    if (at("news").textContent !== notice) at("news").textContent = notice; // a screen reader would repeat it
+    setNotice(problem);
   });
-  markTitle();
 }
 
 // untilNextRenewal ends early when the user returns to the tab.
@@ -65,12 +69,16 @@ function untilNextRenewal() {
 }
 
 whenParsed(async () => {
-  if (!at("news")) return;
+  if (!at("news")) { // it is the last part of a page
+    at("main").insertAdjacentHTML("beforeend", '<p id="news" role="status" data-refresh=""></p>');
+    setNotice("only a part of it has arrived. Reload the page.");
+    return;
+  }
   markTitle();
   const lacksCounts = !isRenewedWhole() && document.querySelector("#count-failed i");
   if (!lacksCounts) await untilNextRenewal();
   for (;;) {
-    await renew();
+    await renew().catch((error) => setNotice(`its script has failed with "${error}".`));
     await untilNextRenewal();
   }
 });

@@ -54,6 +54,13 @@ func (t *tab) renew() {
 	t.waitFor(`window.renewed`)
 }
 
+// renewOnlyOnRequest ends the page's own loop, whose answers could overtake those of renew.
+func (t *tab) renewOnlyOnRequest() {
+	t.Helper()
+	eval[bool](t, `untilNextRenewal = () => new Promise(() => { window.stopped = true }), true`)
+	t.waitFor(`!!window.stopped`)
+}
+
 func (t *tab) waitFor(condition string) {
 	t.Helper()
 	require.True(t, testwait.Poll(stepLimit, func() bool { return eval[bool](t, condition) }), condition)
@@ -78,6 +85,14 @@ func (s *site) await(path, text string) (page string) {
 	})
 	require.Contains(s, page, text)
 	return page
+}
+
+func (s *site) noteRetry(queue, reason string) {
+	s.Helper()
+	s.note(1, func(int) journal.Note {
+		now := time.Now()
+		return journal.Note{Kind: journal.Retried, Time: now.UnixMilli(), Next: now.Add(time.Hour).UnixMilli(), Queue: queue, ID: "a", Attempt: 1, Reason: reason}
+	})
 }
 
 // proxyAPI serves the page anew, with an operator whose management API calls before first.
@@ -139,6 +154,7 @@ func TestARenewalShowsWhatALoadShows(t *testing.T) {
 		var loaded, renewed string
 		testwait.Poll(stepLimit, func() bool {
 			_, loaded = s.ask(http.MethodGet, path, nil)
+			s.ask(http.MethodPost, "explain", nil) // otherwise the renewal would reuse the load's findings
 			_, renewed = s.ask(http.MethodGet, renewal, nil)
 			assert.Contains(t, loaded, `data-refresh="`+strings.ReplaceAll(renewal, "&", "&amp;")+`"`)
 			loaded = plainly(unsteady.ReplaceAllString(loaded, ""))
@@ -175,6 +191,30 @@ func TestARenewalReadsNoMessage(t *testing.T) {
 	}
 }
 
+func TestOnlyALoadReadsAChangedQueue(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	wasRead := func(messages int) (marks []bool) {
+		ch := s.channel()
+		for range messages {
+			d, found, err := ch.Get(ladder.FailedQueue(queue), true)
+			require.NoError(t, err)
+			require.True(t, found)
+			marks = append(marks, d.Redelivered)
+		}
+		return marks
+	}
+	s.store(queue, 1, func(int, *amqp.Publishing) {})
+	s.reasons("smtp: connection refused")
+	s.store(queue, 1, func(int, *amqp.Publishing) {})
+	assert.Contains(t, s.await("waiting?of=overview", "has changed since it was read"), "smtp: connection refused")
+	assert.ElementsMatch(t, []bool{true, false}, wasRead(2))
+
+	s.await("", "No problems found")
+	s.store(queue, 1, func(int, *amqp.Publishing) {})
+	assert.NotContains(t, s.await("waiting?of=overview", "has not read"), "smtp", "those messages are gone")
+}
+
 func TestReasonsOnAnOpenPage(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
@@ -183,10 +223,7 @@ func TestReasonsOnAnOpenPage(t *testing.T) {
 	s.store(queue, 3, func(int, *amqp.Publishing) {})
 	s.reasons("smtp: connection refused")
 	page := s.open("", true)
-	s.note(1, func(int) journal.Note {
-		now := time.Now()
-		return journal.Note{Kind: journal.Retried, Time: now.UnixMilli(), Next: now.Add(time.Hour).UnixMilli(), Queue: queue, ID: "a", Attempt: 1, Reason: "disk full"}
-	})
+	s.noteRetry(queue, "disk full")
 	page.sees("disk full")
 
 	s.store(queue, 2, func(_ int, m *amqp.Publishing) { m.Headers[ladder.HeaderFailureReason] = "no template" })
@@ -230,7 +267,8 @@ func TestAnOutOfDatePageSaysWhy(t *testing.T) {
 	overview, failed := s.openURL(g.url, true), s.openURL(g.url+"failed", true)
 	overview.sees("No problems found")
 	failed.sees("No message has failed")
-	_, oldAnswer := s.ask(http.MethodGet, "waiting?of=menu", nil)
+	overview.renewOnlyOnRequest()
+	failed.renewOnlyOnRequest()
 	s.serve(unreachable(t, ladder.Config{}), nil)
 
 	status := func(code int) http.HandlerFunc {
@@ -258,7 +296,10 @@ func TestAnOutOfDatePageSaysWhy(t *testing.T) {
 		}
 	}
 
-	g.use(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, oldAnswer) })
+	g.use(func(w http.ResponseWriter, r *http.Request) {
+		assert.Equal(t, "/admin/ladder/waiting", r.URL.Path, "the last release reads queues for other paths")
+		_, _ = io.WriteString(w, `<p id="news" role="status" data-live data-refresh="waiting?failed=0"></p>`)
+	})
 	overview.renew()
 	overview.sees("This page is out of date: its server runs an older version", "Ready")
 
@@ -267,6 +308,23 @@ func TestAnOutOfDatePageSaysWhy(t *testing.T) {
 	overview.sees("No problems found")
 	assert.NotContains(t, overview.text(), "out of date")
 	assert.False(t, overview.hasProblemInTitle())
+}
+
+func TestAPageThatWasCutOffSaysSo(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	start, _, _ := strings.Cut(s.await("", "No problems found"), `<div id="board">`)
+	g := s.newGateway()
+	g.use(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/admin/ladder/" {
+			s.server.Config.Handler.ServeHTTP(w, r)
+			return
+		}
+		_, _ = io.WriteString(w, start)
+	})
+	page := s.openURL(g.url, true)
+	page.sees("This page is out of date: only a part of it has arrived.")
+	assert.NotContains(t, page.text(), "No problems found")
 }
 
 func TestAPageThatBeganWithAnErrorRecovers(t *testing.T) {
@@ -403,11 +461,16 @@ func TestTheMenuKeepsRecentCountsOfASlowBroker(t *testing.T) {
 	}
 }
 
-func TestAnOpenListOfFailuresLosesItsGreenLine(t *testing.T) {
+func TestOpenListsLoseTheirGreenLine(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
-	page := s.open("failed", true)
-	page.sees("No message has failed")
-	s.fail("broken", "a")
-	page.until("No message has failed", false)
+	s.withJournal()
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: queue}))
+	failed, retrying := s.open("failed", true), s.open("retrying", true)
+	failed.sees("No message has failed")
+	retrying.sees("No message waits for a retry")
+	s.store(queue, 1, func(int, *amqp.Publishing) {})
+	s.noteRetry(queue, "disk full")
+	failed.until("No message has failed", false)
+	retrying.until("No message waits for a retry", false)
 }

@@ -1,0 +1,74 @@
+package ladderui
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/optional"
+	"github.com/rabbitladder/ladder/internal/overview"
+)
+
+// A renewal scans no queue. This file keeps the groups of the last scan, and says which are stale.
+
+// keepGroups sets the groups of the last scan, if there was one, although the queue may have
+// changed since.
+func (g *groupedQueue) keepGroups(last cachedGroups, now queueVersion) {
+	current := g.Queue
+	g.setGroups(last)
+	if last.scannedAt.IsZero() || last.version.differsFrom(now) {
+		g.Queue = current
+		g.NeedsScan = true
+	}
+}
+
+// staleGroups names the queues that a load would have to scan.
+type staleGroups struct {
+	Changed     []string  // the queues that have changed since their last scan
+	FirstScanAt time.Time // the earliest of those scans
+	Unread      []string  // the queues that were never scanned
+}
+
+func findStaleGroups(queues ...groupedQueue) (stale staleGroups) {
+	for _, g := range queues {
+		switch {
+		case !g.NeedsScan:
+		case g.ScannedAt.IsZero():
+			stale.Unread = append(stale.Unread, g.Queue.Name)
+		default:
+			stale.Changed = append(stale.Changed, g.Queue.Name)
+			if stale.FirstScanAt.IsZero() || g.ScannedAt.Before(stale.FirstScanAt) {
+				stale.FirstScanAt = g.ScannedAt
+			}
+		}
+	}
+	return stale
+}
+
+func (g groupedQueue) Stale() staleGroups { return findStaleGroups(g) }
+
+// markUncertain marks the reasons whose number of failed messages is from before a change.
+func markUncertain(reasons []*overview.Reason, changedQueues []string) {
+	for _, r := range reasons {
+		if slices.Contains(changedQueues, cmp.Or(r.FailedQueue, ladder.FailedQueue(r.Queue))) {
+			r.Ungrouped = true
+		}
+	}
+}
+
+// groupingTime returns reasonsSection.ReadAt, by which redraw.js tells whether another replica knows
+// more. The time must not fall when queues become empty or fill, so the overview uses that of its
+// last load, and not those of the scans.
+func (h *handler) groupingTime(r *request, onlyQueue string, failed []groupedQueue) *time.Time {
+	if onlyQueue == "" && !r.isRenewal {
+		h.overviewLoadedAt.Store(new(time.Now()))
+	}
+	switch {
+	case len(failed) == 0:
+		return nil
+	case onlyQueue != "":
+		return new(failed[0].ScannedAt)
+	}
+	return new(optional.OrZero(h.overviewLoadedAt.Load()))
+}
