@@ -150,13 +150,15 @@ func needsInspection(f ops.Finding) bool {
 
 func isRestartNote(note string) bool { return strings.HasPrefix(note, string(ops.BrokerRestarted)+":") }
 
+const outageUnchecked = "whether an outage of the broker has made messages late: reload the page to check that"
+
 // addLastInspection adds what only an inspection can find, unless its cause is visibly gone. The
 // journal can be nil.
 func (h *handler) addLastInspection(report *ops.Report, journal *overview.Journal) {
 	last := optional.OrZero(h.lastInspection.Load())
 	messagesWait := report.Waiting > 0
 	if messagesWait && optional.OrZero(h.brokerLostAt.Load()).After(last.at) {
-		report.Unseen = append(report.Unseen, "whether an outage of the broker has made messages late: reload the page to check that")
+		report.Unseen = append(report.Unseen, outageUnchecked)
 	}
 	if last.report == nil {
 		return

@@ -64,6 +64,11 @@ func (h *handler) showOverview(r *request) (any, error) {
 	page := overviewPage{dashboard: h.newDashboard(r, report, waitForExtras, ""), Findings: findings.forOverview(maxOverviewFindings)}
 	page.Tabs = page.Period.tabs("./")
 	page.Notes = overview.FindingNotes(report)
+	unseen := slices.Clone(report.Unseen)
+	if i := slices.Index(unseen, outageUnchecked); i >= 0 { // a load may find a problem, so say this at the top
+		page.Notes = append(page.Notes, "Could not check: "+outageUnchecked)
+		unseen = slices.Delete(unseen, i, i+1)
+	}
 	page.NoManagementAPI = report.FailedQueues == nil
 	page.APIUnreachable = hasFinding(report, ops.ManagementUnreachable)
 	nothingFound := !findings.hasProblems() && report.Stranded == ""
@@ -71,7 +76,7 @@ func (h *handler) showOverview(r *request) (any, error) {
 	r.write("overview", page)
 	why := h.newReasonsSection(r, report, page.dashboard, h.queues(report, r.mayChange))
 	why.Board = page.dashboard
-	why.Unseen = slices.Clone(report.Unseen)
+	why.Unseen = unseen
 	if h.Timers == nil {
 		why.Unseen = append(why.Unseen, "timers, because this page has no database")
 	}

@@ -81,17 +81,15 @@ function redrawText(node, text) {
 
 // A part with the attribute data-read shows what a replica learnt when it read messages at that
 // time. The part ignores replicas that have read earlier or never, or it would flicker behind a
-// load balancer. If only such replicas answer for a minute, the first one is probably gone.
-const ignoredSince = new WeakMap();
+// load balancer. After many such answers in a row, the first replica is probably gone.
+const maxIgnoredAnswers = 12;
 function knowsMore(part, fresh) {
   const hasReadLater = Number(part.dataset.read) > Number(fresh.dataset.read);
   const showsWhatWasRead = (node) => node.id !== "findings" || node.querySelector("[data-inspected]");
-  if (!hasReadLater || ![part, fresh].some(showsWhatWasRead)) {
-    ignoredSince.delete(part);
-    return false;
-  }
-  if (!ignoredSince.has(part)) ignoredSince.set(part, Date.now());
-  return Date.now() - ignoredSince.get(part) < 60000;
+  const ignored = Number(part.dataset.ignored ?? 0);
+  if (!hasReadLater || ![part, fresh].some(showsWhatWasRead) || ignored === maxIgnoredAnswers) return false;
+  part.dataset.ignored = ignored + 1; // redrawNode removes it with the next accepted answer
+  return true;
 }
 
 // arrange puts the nodes into the part, in their order. Moving a node ends a selection in it, so
@@ -108,48 +106,21 @@ function arrange(part, nodes) {
   }
 }
 
-const pointer = { x: -1, y: -1, movedAt: 0, aimedAt: null };
-
-function trackPointer({ type, pointerType, clientX, clientY }) {
-  const hasMoved = clientX !== pointer.x || clientY !== pointer.y;
-  if (!hasMoved && type !== "pointerdown") return;
-  pointer.movedAt = performance.now();
-  const canRest = pointerType !== "touch";
-  pointer.x = canRest ? clientX : -1;
-  pointer.y = canRest ? clientY : -1;
-  for (const button of document.querySelectorAll("[data-blocked]")) {
-    const { left, right, top, bottom } = button.getBoundingClientRect();
-    const isInside = left <= pointer.x && pointer.x <= right && top <= pointer.y && pointer.y <= bottom;
-    if (!isInside) button.removeAttribute("data-blocked");
-  }
-  if (!document.querySelector("[data-blocked]")) pointer.aimedAt = null;
-}
-
-// The event pointerover reports a pointer that has not moved since the page was loaded.
-for (const type of ["pointermove", "pointerdown", "pointerover"]) addEventListener(type, trackPointer);
-
-// pointerRests waits while the pointer moves, because it may be on its way to a button.
-async function pointerRests() {
-  const isMoving = () => performance.now() - pointer.movedAt < 1000;
-  for (let tries = 0; tries < 20 && isMoving(); tries++) await sleep(250);
-}
-
-const buttonUnderPointer = () => document.elementFromPoint(pointer.x, pointer.y)?.closest("button, .button");
-
-// keepingPlace calls a function that changes the page. The focus stays on its control, or ends with
-// it. If the button under the pointer makes way for another, the page scrolls to undo that. Where
-// that is impossible, the other button is blocked until the pointer has left it.
-function keepingPlace(change) {
+// keepingSelection calls a function that redraws the page. The focus stays on its control, or ends
+// with it. A row with the focus or the selection keeps them if it moves to the collapsed part of
+// its table, or back.
+function keepingSelection(change) {
   const focus = document.activeElement;
-  const button = buttonUnderPointer();
-  const top = button?.getBoundingClientRect().top;
-  pointer.aimedAt = button ?? pointer.aimedAt;
+  const { anchorNode, anchorOffset, focusNode, focusOffset, isCollapsed } = getSelection();
+  const row = (isCollapsed ? focus : anchorNode.parentElement)?.closest("tr[id], tr[data-key]");
+  const section = row?.closest("section");
   change();
+  const twin = row && !row.isConnected && [...section.querySelectorAll("tr")].find((other) => identity(other) === identity(row));
+  if (twin) {
+    twin.replaceWith(row);
+    row.closest("details")?.setAttribute("open", "");
+    if (!isCollapsed && focusNode.isConnected) getSelection().setBaseAndExtent(anchorNode, anchorOffset, focusNode, focusOffset);
+    redraw(row, twin);
+  }
   if (document.activeElement !== focus) focus?.focus({ preventScroll: true });
-  const intruder = () => {
-    const now = buttonUnderPointer();
-    return pointer.aimedAt && now !== pointer.aimedAt ? now : null;
-  };
-  if (intruder() && button?.isConnected) scrollBy(0, button.getBoundingClientRect().top - top);
-  intruder()?.setAttribute("data-blocked", "");
 }

@@ -117,6 +117,29 @@ func TestARenewalKeepsASelectedError(t *testing.T) {
 	retry("billing") // the error's link changes
 	page.sees("2 queues")
 	assert.Equal(t, "disk full", eval[string](page, `getSelection().toString()`))
+
+	for _, reason := range []string{"refused", "reset", "locked", "denied", "broken"} {
+		for _, name := range []string{"audit", "billing", "crm"} {
+			s.noteRetry(name, reason)
+		}
+	}
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: "crm"}))
+	page.waitFor(`!!document.querySelector("#reasons .others")?.textContent.includes("disk full")`)
+	assert.Equal(t, "disk full", eval[string](page, `getSelection().toString()`), "the row has moved to the collapsed table")
+}
+
+func TestButtonsThatMoveUnderAMovingPointerAreBlocked(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	require.NoError(t, s.operator.Pause(testwait.Context(t), queue))
+	page := s.open("findings", true)
+	page.sees("queue mailer")
+	assert.True(t, eval[bool](page, `(() => {
+		dispatchEvent(new PointerEvent("pointermove", {clientX: 5, clientY: 5}));
+		keepingAim(() => at("main").prepend("another line"));
+		return getComputedStyle(document.querySelector("article button")).pointerEvents === "none";
+	})()`))
+	page.waitFor(`!document.querySelector("[data-blocked]")`)
 }
 
 // Each round redraws a random list as another one.
@@ -145,7 +168,7 @@ func TestRedrawGivesTheFreshPageAndKeepsItsRows(t *testing.T) {
 			const focus = document.activeElement;
 			const fresh = list();
 			const wanted = fresh.innerHTML;
-			keepingPlace(() => redraw(part, fresh));
+			keepingSelection(() => redraw(part, fresh));
 			const stays = (key) => wanted.includes('data-key="' + key + '"');
 			if (part.innerHTML !== wanted) return round + ": " + part.innerHTML + " is not " + wanted;
 			if (stays(focus.value) && document.activeElement !== focus) return round + ": the focus is lost";

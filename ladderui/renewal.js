@@ -1,8 +1,6 @@
 
 // This file renews an open page from the route "waiting": see renewal.go.
 
-const sleep = (milliseconds) => new Promise((resolve) => setTimeout(resolve, milliseconds));
-
 const isRenewedWhole = () => !at("news").dataset.refresh.endsWith("?of=menu");
 
 // fetchRenewal returns the fresh page, or the problem that has prevented a renewal.
@@ -47,15 +45,17 @@ function markTitle() {
 
 function setNotice(problem) {
   const notice = problem ? "This page is out of date: " + problem : "";
-  if (at("news").textContent !== notice) at("news").textContent = notice; // a screen reader would repeat it
+  const withoutPorts = (text) => text.replace(/:\d+/g, "");
+  const isNew = withoutPorts(notice) !== withoutPorts(at("news").textContent);
+  if (isNew) at("news").textContent = notice; // a screen reader repeats the notice at each change
   markTitle();
 }
 
 async function renew() {
   const { fresh, problem } = await fetchRenewal();
-  await pointerRests();
-  keepingPlace(() => {
-    if (fresh) show(fresh);
+  await untilPointerRests();
+  keepingAim(() => {
+    if (fresh) keepingSelection(() => show(fresh));
     setNotice(problem);
   });
 }
@@ -63,7 +63,9 @@ async function renew() {
 // untilNextRenewal ends early when the user returns to the tab.
 function untilNextRenewal() {
   return new Promise((resolve) => {
-    setTimeout(resolve, document.hidden ? 30000 : 5000);
+    const seeksReplica = document.querySelector("[data-ignored]") && !at("news").textContent; // see knowsMore
+    const interval = seeksReplica ? 1000 : 5000;
+    setTimeout(resolve, document.hidden ? 30000 : interval);
     document.onvisibilitychange = () => { if (!document.hidden) resolve(); };
   });
 }
@@ -75,7 +77,7 @@ whenParsed(async () => {
     return;
   }
   markTitle();
-  const lacksCounts = !isRenewedWhole() && document.querySelector("#count-failed i");
+  const lacksCounts = document.querySelector("#count-failed i");
   if (!lacksCounts) await untilNextRenewal();
   for (;;) {
     await renew().catch((error) => setNotice(`its script has failed with "${error}".`));

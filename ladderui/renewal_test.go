@@ -91,7 +91,7 @@ func (s *site) noteRetry(queue, reason string) {
 	s.Helper()
 	s.note(1, func(int) journal.Note {
 		now := time.Now()
-		return journal.Note{Kind: journal.Retried, Time: now.UnixMilli(), Next: now.Add(time.Hour).UnixMilli(), Queue: queue, ID: "a", Attempt: 1, Reason: reason}
+		return journal.Note{Kind: journal.Retried, Time: now.UnixMilli(), Next: now.Add(time.Hour).UnixMilli(), Queue: queue, ID: reason, Attempt: 1, Reason: reason}
 	})
 }
 
@@ -348,16 +348,20 @@ func TestAReplicaThatHasNotReadTheQueuesLeavesTheReasons(t *testing.T) {
 	s.reasons("smtp: connection refused")
 	g := s.newGateway()
 	page := s.openURL(g.url, true)
+	page.renewOnlyOnRequest()
 	s.serve(s.operator, nil)
 	g.use(s.server.Config.Handler.ServeHTTP)
-	eval[bool](page, `window.now = Date.now(), Date.now = () => window.now, true`)
 
 	s.store(queue, 1, func(int, *amqp.Publishing) {})
-	page.sees("4 failed")
-	assert.Contains(t, page.text(), "smtp: connection refused")
+	require.NoError(t, s.operator.Pause(testwait.Context(t), queue))
+	s.await("waiting?of=overview", "queue-paused")
+	page.renew()
+	contains(t, page.text(), "smtp: connection refused", "queue-paused")
 
-	eval[float64](page, `window.now += 61000`) // the first replica is gone for good
-	page.sees("mailer.failed has messages that this page has not read.")
+	for range 12 { // the first replica is gone for good
+		page.renew()
+	}
+	assert.Contains(t, page.text(), "mailer.failed has messages that this page has not read.")
 }
 
 func TestAPageOfTheLastReleaseGetsItsParts(t *testing.T) {
