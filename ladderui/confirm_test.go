@@ -64,7 +64,8 @@ func TestWebhooksThatMustNotGoOut(t *testing.T) {
 
 	page := a.open(list, false)
 	page.click(`//a[.="Replay all…"]`)
-	page.sees("Replay 230 messages of mailer.failed?", "403 Forbidden", "api.initech.example 200", "hooks.acme.example 30")
+	page.sees("Replay 230 messages of mailer.failed?",
+		"api.initech.example/hook: 403 Forbidden\t200", "hooks.acme.example/in: 503 Service Unavailable\t30")
 	page.click(`//a[contains(., "503")]`)
 	page.click(`//a[.="Replay all…"]`)
 	for rate, want := range map[string]string{

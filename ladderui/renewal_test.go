@@ -144,8 +144,8 @@ func TestARenewalShowsWhatALoadShows(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, s.channel().Publish(route.Exchange, route.Key, false, false, amqp.Publishing{}))
 	s.await("", "3 failed</a> and <a href=\"parked\">1 parked")
-	// The charts and the broker's statistics change by themselves.
-	unsteady := regexp.MustCompile(`(?s)^.*<main|<figure.*?</figure>|<svg.*?</svg>|<p class="note progress">.*?</p>`)
+	// The charts, the broker's statistics and the age of the pause change by themselves.
+	unsteady := regexp.MustCompile(`(?s)^.*<main|<figure.*?</figure>|<svg.*?</svg>|<p class="note progress">.*?</p>|\(\w+ ago\)`)
 	for path, renewal := range map[string]string{
 		"?period=day":       "waiting?of=overview&period=day",
 		"queue?name=mailer": "waiting?name=mailer&of=queue",
