@@ -51,6 +51,9 @@ func needingAttention(report *ops.Report) (facts []string) {
 	if report.Stuck > 0 {
 		facts = append(facts, "stuck")
 	}
+	if len(report.Uncounted) > 0 {
+		facts = append(facts, "uncounted")
+	}
 	if report.FailedQueues == nil {
 		facts = append(facts, "no management API")
 	}
@@ -129,8 +132,8 @@ func (h *handler) inspectForRenewal(ctx context.Context) (inspection, error) {
 func (h *handler) sharedSurvey(ctx context.Context, attention []string) (inspection, error) {
 	survey := func(ctx context.Context) (inspection, error) {
 		found, err := h.check(ctx, h.Operator.Survey)
-		// Store the facts of the counts. Those of the survey could always differ from them, and the
-		// survey would then be repeated all the time.
+		// Store the facts of the counts, and not the survey's. If the two always differed, every
+		// renewal would repeat the survey.
 		found.attention = attention
 		return found, err
 	}

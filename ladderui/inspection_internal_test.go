@@ -39,3 +39,9 @@ func TestRenewalsKeepWhatOnlyAnInspectionFinds(t *testing.T) {
 	assert.Len(t, renew(1, nil).Unseen, 1)
 	assert.Empty(t, renew(0, nil).Unseen)
 }
+
+func TestAnUncountedQueueContradictsAHealthySurvey(t *testing.T) {
+	t.Parallel()
+	uncounted := &ops.Report{Uncounted: []string{"mailer.failed"}}
+	assert.NotEqual(t, needingAttention(new(ops.Report)), needingAttention(uncounted))
+}
