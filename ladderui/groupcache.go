@@ -50,6 +50,8 @@ func (c *groupCache) get(queue string) cachedGroups {
 	return groups
 }
 
+func (c *groupCache) has(queue string) bool { return !c.get(queue).scannedAt.IsZero() }
+
 func (c *groupCache) set(queue string, r cachedGroups) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -69,6 +71,12 @@ func (c *groupCache) invalidate(queue string) {
 		groups.version = queueVersion{length: -1}
 		c.byQueue[queue] = groups
 	}
+}
+
+func (c *groupCache) forget(queue string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.byQueue, queue)
 }
 
 // forgetEmpty drops the groups of an empty queue, so that they don't return with its next message.

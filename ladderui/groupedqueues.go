@@ -85,10 +85,16 @@ func (g groupedQueue) Ungrouped() bool {
 // that are known to be empty.
 func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.Backlog) (all []groupedQueue) {
 	for _, q := range queues {
-		if q.mayHaveMessages() {
-			all = append(all, groupedQueue{Queue: q, TooLarge: q.length() > overview.MaxGroupedMessages})
-		} else {
+		switch {
+		case !q.mayHaveMessages():
 			h.groupCache.forgetEmpty(q.Name, r.isRenewal)
+		case q.length() <= overview.MaxGroupedMessages:
+			all = append(all, groupedQueue{Queue: q})
+		case r.isRenewal && h.groupCache.has(q.Name): // its groups stay until the next load
+			all = append(all, groupedQueue{Queue: q})
+		default:
+			h.groupCache.forget(q.Name)
+			all = append(all, groupedQueue{Queue: q, TooLarge: true})
 		}
 	}
 	slices.SortStableFunc(all, func(a, b groupedQueue) int { return cmp.Compare(b.Queue.length(), a.Queue.length()) })

@@ -58,10 +58,11 @@ func markUncertain(reasons []*overview.Reason, changedQueues []string) {
 }
 
 // groupingTime returns reasonsSection.ReadAt, by which redraw.js tells whether another replica knows
-// more. The time must not fall when queues become empty or fill, so the overview uses that of its
-// last load, and not those of the scans.
+// more. The time must not fall when queues become empty or fill, so the overview uses the time of
+// its last complete load instead of the times of the scans.
 func (h *handler) groupingTime(r *request, onlyQueue string, failed []groupedQueue) *time.Time {
-	if onlyQueue == "" && !r.isRenewal {
+	isCompleteLoad := !r.isRenewal && r.Context().Err() == nil
+	if onlyQueue == "" && isCompleteLoad {
 		h.overviewLoadedAt.Store(new(time.Now()))
 	}
 	switch {
