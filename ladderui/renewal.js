@@ -27,13 +27,21 @@ function describeForeignAnswer({ ok, status }) {
   return `its server answers with the status ${status}.`;
 }
 
+// Only a load can make the findings that have the attribute data-inspected. If the replica that has
+// made one is gone, the finding disappears although the problem may remain.
+let lostFindingNotice = "";
+
 function show(fresh) {
+  const inspectedAt = Number(document.querySelector("#findings:has([data-inspected])")?.dataset.read);
   localize(fresh);
   const parts = isRenewedWhole() ? "main, header [data-live]" : "[data-live]";
   for (const part of fresh.querySelectorAll(parts)) {
     if (at(part.id)) redraw(at(part.id), part);
   }
   if (isRenewedWhole()) document.title = fresh.title;
+  if (Number(at("findings")?.dataset.read) < inspectedAt) {
+    lostFindingNotice = "a problem that it has shown must be checked again. Reload the page.";
+  }
 }
 
 // markTitle begins the title with "(!)" if there is a problem. Notes have none of these classes.
@@ -56,7 +64,7 @@ async function renew() {
   await untilPointerRests();
   keepingAim(() => {
     if (fresh) keepingSelection(() => show(fresh));
-    setNotice(problem);
+    setNotice(problem ?? lostFindingNotice);
   });
 }
 

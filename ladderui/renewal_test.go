@@ -364,6 +364,26 @@ func TestAReplicaThatHasNotReadTheQueuesLeavesTheReasons(t *testing.T) {
 	assert.Contains(t, page.text(), "mailer.failed has messages that this page has not read.")
 }
 
+func TestAPageStaysOutOfDateIfItsServerLosesAFinding(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	g := s.newGateway()
+	page := s.openURL(g.url, true)
+	page.sees("No problems found")
+	page.renewOnlyOnRequest()
+	eval[string](page, `at("findings").innerHTML = "<article data-inspected>broker-restarted</article>"`)
+	s.serve(s.operator, nil)
+	g.use(s.server.Config.Handler.ServeHTTP)
+
+	require.True(t, testwait.Poll(stepLimit, func() bool {
+		page.renew()
+		return !strings.Contains(page.text(), "broker-restarted")
+	}))
+	page.renew()
+	assert.Contains(t, page.text(), "This page is out of date: a problem that it has shown must be checked again.")
+	assert.NotContains(t, page.text(), "No problems found")
+}
+
 func TestAPageOfTheLastReleaseGetsItsParts(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
