@@ -69,13 +69,13 @@ func (h *handler) startLoadingExtras(ctx context.Context, timeout time.Duration)
 	}
 }
 
-// delayedCommand returns a subcommand of "ladder delayed" with the ladder's flags. It returns ""
-// for other libraries' formats, which these commands refuse.
-func (h *handler) delayedCommand(name string) string {
+// stopCommand returns "ladder delayed stop" with the ladder's flags. It returns "" for other
+// libraries' formats, which that command refuses.
+func (h *handler) stopCommand() string {
 	if h.Operator.Ladder().StoppedQueue() == "" {
 		return ""
 	}
-	return commandline.Complete(commandline.For("delayed "+name), h.Operator.Ladder())
+	return commandline.Complete(commandline.For("delayed stop"), h.Operator.Ladder())
 }
 
 // newDashboard combines the broker's report, the queues' statistics, and the summaries of the

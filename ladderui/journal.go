@@ -245,7 +245,7 @@ func (h *handler) showRetrying(r *request) (any, error) {
 		noteList:    noteList{Search: s},
 		Journal:     j,
 		HoldBacks:   j.Holds(ops.Query{Queue: s.Queue}),
-		StopCommand: h.delayedCommand("stop"),
+		StopCommand: h.stopCommand(),
 	}
 	if s.Group == "" && s.ID == "" {
 		keys, unrecorded := j.HeldKeys(s.query())
