@@ -237,8 +237,8 @@ var pages = map[string]struct {
 	title string
 	// show returns the data for the page's template.
 	show func(*handler, *request) (any, error)
-	// redirect, if set, handles a POST that a reload must not repeat. It returns the URL to
-	// redirect to, or "" to let the show function render the page as usual.
+	// redirect, if set, handles a POST that a reload must not repeat even without JavaScript. It
+	// returns the URL to redirect to, or "" to let the show function render the page as usual.
 	redirect    func(*handler, *request) (template.URL, error)
 	needsTimers bool
 	// progress, if set, is shown at once on a GET. The other pages show their own progress texts.

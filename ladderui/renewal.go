@@ -70,6 +70,7 @@ type liveParts struct {
 
 // serveLiveParts renews the menu and the table of levels. A page of an earlier release sends no
 // parameter "of". If it has a dashboard, it sends "period", and gets the dashboard's parts too.
+// Only such a page needs the attributes data-live and data-cells in overview.html.
 func (h *handler) serveLiveParts(w http.ResponseWriter, r *request) {
 	waitForExtras := h.startLoadingExtras(r.Context(), optionalDataTimeout)
 	report, err := h.queueCounts(r.Context())
