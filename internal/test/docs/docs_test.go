@@ -54,6 +54,9 @@ func files(t *testing.T, suffix string) map[string]string {
 	return contents
 }
 
+// goBlock matches a block of Go in a document. Its group is the code.
+var goBlock = regexp.MustCompile("(?s)```go\n(.*?)```")
+
 // TestCodeIsCompiled checks that all Go code in the documents is a copy of code that is compiled, in
 // an example or a test. There, the comments "docs: begin" and "docs: end" stand around it.
 func TestCodeIsCompiled(t *testing.T) {
@@ -66,7 +69,7 @@ func TestCodeIsCompiled(t *testing.T) {
 	}
 	unused := maps.Clone(sources)
 	for name, document := range files(t, ".md") {
-		for _, found := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(document, -1) {
+		for _, found := range goBlock.FindAllStringSubmatch(document, -1) {
 			if code := found[1]; name != "README.md" || !strings.HasPrefix(code, "package ") { // see TestFirstProgram
 				assert.NotEmpty(t, sources[code], "%s shows code that is not compiled:\n%s", name, code)
 				delete(unused, code)
@@ -134,8 +137,12 @@ func TestMeanHops(t *testing.T) {
 	require.Equal(t, levels<<levels/2, hops)
 }
 
-// localLink matches a link within the repository. Its groups are the path and the anchor.
-var localLink = regexp.MustCompile(`\]\(([^)#:]*)#?([^):]*)\)`)
+// localLinks returns a document's links within the repository. The groups of each are the path and
+// the anchor. It skips Go code, in which a generic function looks like a link.
+func localLinks(document string) [][]string {
+	text := goBlock.ReplaceAllString(document, "")
+	return regexp.MustCompile(`\]\(([^)#:]*)#?([^):]*)\)`).FindAllStringSubmatch(text, -1)
+}
 
 // Each test, file and section that a document names must be there.
 func TestDocumentsNameWhatExists(t *testing.T) {
@@ -157,7 +164,7 @@ func TestDocumentsNameWhatExists(t *testing.T) {
 		for _, found := range regexp.MustCompile("`((?:Test|Fuzz|Benchmark)[A-Z]\\w*)[`/]").FindAllStringSubmatch(document, -1) {
 			assert.True(t, tests[found[1]], "%s names %s, which is not there", name, found[1])
 		}
-		for _, link := range localLink.FindAllStringSubmatch(document, -1) {
+		for _, link := range localLinks(document) {
 			target := name
 			if link[1] != "" {
 				target = path.Join(path.Dir(name), link[1])
@@ -174,7 +181,7 @@ func TestEachPictureIsLinked(t *testing.T) {
 	t.Parallel()
 	linked := map[string]bool{}
 	for name, document := range files(t, ".md") {
-		for _, link := range localLink.FindAllStringSubmatch(document, -1) {
+		for _, link := range localLinks(document) {
 			linked[path.Join(path.Dir(name), link[1])] = true
 		}
 	}
