@@ -24,7 +24,7 @@ with = $(sort $(dir $(shell grep -rlE --include='*_test.go' '$(1)' .)))
 INTEGRATION := $(addprefix ./internal/test/integration/,operating/ publishing/ consuming/)
 
 # The modules that need PostgreSQL or a browser. A few tests of cmd/ladder need PostgreSQL, too.
-MODULES := ./ladderui/% ./timer/% ./examples/timers/% ./internal/test/docs/timers/% ./bench/%
+MODULES := ./ladderui/% ./timer/% ./examples/timers/% ./internal/test/docs/libraries/% ./internal/test/docs/timers/% ./bench/%
 
 # All packages with tests, except those of make compat and make test-dist. Those that wait longest come first.
 LONGEST := $(INTEGRATION) ./cmd/ladder/ ./ladderui/ ./timer/

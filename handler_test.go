@@ -3,9 +3,9 @@ package ladder_test
 import (
 	"context"
 	"encoding/json"
+	"encoding/xml"
 	"errors"
 	"fmt"
-	"strconv"
 	"testing"
 	"time"
 
@@ -90,19 +90,28 @@ func TestJSONMessageRefuses(t *testing.T) {
 	assert.True(t, isType)
 }
 
-// Another encoding needs a function that decodes. Here it is a number in the body.
+// A function such as xml.Unmarshal fills a value, so it needs a small adapter that returns one.
 func ExampleDecode() {
-	handler := ladder.Decode(func(body []byte) (int, error) { return strconv.Atoi(string(body)) },
-		func(_ context.Context, number int, _ *ladder.Delivery) error {
-			fmt.Println("got", number+1)
-			return nil
-		})
-	fmt.Println(handler(context.Background(), &ladder.Delivery{Delivery: amqp.Delivery{Body: []byte("41")}}))
-	fmt.Println(handler(context.Background(), &ladder.Delivery{Delivery: amqp.Delivery{Body: []byte("a lot")}}))
+	type invoice struct {
+		Number int `xml:"number"`
+	}
+	decode := func(body []byte) (invoice, error) {
+		var value invoice
+		err := xml.Unmarshal(body, &value)
+		return value, err
+	}
+	handler := ladder.Decode(decode, func(_ context.Context, i invoice, _ *ladder.Delivery) error {
+		fmt.Println("invoice", i.Number)
+		return nil
+	})
+
+	for _, body := range []string{"<invoice><number>17</number></invoice>", "<invoice>"} {
+		fmt.Println(handler(context.Background(), &ladder.Delivery{Delivery: amqp.Delivery{Body: []byte(body)}}))
+	}
 	// Output:
-	// got 42
+	// invoice 17
 	// <nil>
-	// ladder: decode the body as int: strconv.Atoi: parsing "a lot": invalid syntax
+	// ladder: decode the body as ladder_test.invoice: XML syntax error on line 1: unexpected EOF
 }
 
 func TestRecover(t *testing.T) {

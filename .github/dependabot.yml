@@ -9,6 +9,7 @@ updates:
       - /examples/timers
       - /examples/watermill
       - /internal/test/compat
+      - /internal/test/docs/libraries
       - /internal/test/docs/oauth
       - /internal/test/docs/ownloop
       - /internal/test/docs/timers
