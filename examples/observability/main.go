@@ -169,7 +169,10 @@ func trace(to io.Writer) (*sdktrace.TracerProvider, error) {
 	}
 	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter))
 	otel.SetTracerProvider(provider)
-	otel.SetTextMapPropagator(propagation.TraceContext{}) // without it no attempt is linked to its publish
+	otel.SetTextMapPropagator(propagation.NewCompositeTextMapPropagator(
+		propagation.TraceContext{}, // links each attempt to its publish
+		propagation.Baggage{},      // passes the publisher's baggage on to the handler
+	))
 	return provider, nil
 }
 

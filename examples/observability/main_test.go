@@ -18,6 +18,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"go.opentelemetry.io/otel"
 
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
@@ -122,6 +123,7 @@ func TestEndpointGivesWhatIsDocumented(t *testing.T) {
 	<-ended
 	require.NoError(t, failure)
 	requireLinks(t, &spans)
+	assert.Contains(t, otel.GetTextMapPropagator().Fields(), "baggage")
 }
 
 // requireLinks checks that attempts are linked to publishes.
