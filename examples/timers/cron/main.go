@@ -10,8 +10,6 @@ import (
 	"errors"
 	"log"
 	"os"
-	"sync"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -30,19 +28,9 @@ func subscribe(ctx context.Context, timers *timer.Timers, db timer.DB, customer 
 	return err
 }
 
-// lastDigest has the time of each customer's last digest. With replicas, keep it in your database.
-var lastDigest sync.Map
-
-// digest handles a run. It skips an old run only if a digest was made after that run became due.
+// digest handles a run.
 func digest(_ context.Context, d *ladder.Delivery) error {
-	customer, started := string(d.Body), time.Now()
-	due, _ := timer.DueTime(d)
-	stored, _ := lastDigest.Load(customer)
-	if last, ok := stored.(time.Time); ok && last.After(due) && timer.Superseded(d) {
-		return nil
-	}
-	log.Printf("digest for %s, due %s", customer, due.Format(time.RFC1123))
-	lastDigest.Store(customer, started)
+	log.Printf("digest for %s", d.Body)
 	return nil
 }
 
