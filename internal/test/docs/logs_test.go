@@ -19,7 +19,8 @@ import (
 	"github.com/rabbitladder/ladder/laddertest"
 )
 
-// The code of docs/observability.md for logs and error trackers, and the cookbook's middleware.
+// The code of docs/observability.md for logs and error trackers, the cookbook's middleware, and the
+// last attempt in docs/retries.md.
 
 // docs: begin
 type failureReporter struct {
@@ -52,9 +53,8 @@ func TestAFailingMessageIsLoggedAndReported(t *testing.T) {
 	t.Parallel()
 	laddertest.Run(t, fixture.MustLadder(t, ladder.Config{}), func(t *testing.T, b *laddertest.Broker) {
 		t.Helper()
-		var log, calls bytes.Buffer
+		var log, calls, last bytes.Buffer
 		var reported []error
-		var isLast []bool
 		rabbit := &ladder.Connection{
 			Logger:   textLogger(&log),
 			Observer: failureReporter{report: func(err error) { reported = append(reported, err) }},
@@ -62,15 +62,19 @@ func TestAFailingMessageIsLoggedAndReported(t *testing.T) {
 		policy := ladder.FixedSteps{time.Minute}
 		handle := func(_ context.Context, d *ladder.Delivery) error {
 			err := errors.New("no such mailbox")
-			_, again := policy.Next(d.Attempt, err)
-			isLast = append(isLast, !again)
+			logger := textLogger(&last)
+			// docs: begin
+			if _, retry := policy.Next(d.Attempt, err); err != nil && !retry {
+				logger.Error("giving up", "attempt", d.Attempt)
+			}
+			// docs: end
 			return err
 		}
 		b.Consume(ladder.ConsumerConfig{Connection: rabbit, Queue: "mailer", Retry: policy}, logCalls(textLogger(&calls), handle))
 		b.Enqueue("mailer", amqp.Publishing{MessageId: "17"})
 		b.Drain()
 
-		assert.Equal(t, []bool{false, true}, isLast)
+		assert.Regexp(t, `^.*"giving up" attempt=2\n$`, last.String())
 		assert.Regexp(t, `id=17 attempt=1 .*\n.*id=17 attempt=2 `, calls.String())
 		assert.Regexp(t, `level=WARN .*will be retried.*\n.*level=ERROR .*failed queue`, log.String())
 		require.Len(t, reported, 1)
