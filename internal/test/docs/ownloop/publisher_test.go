@@ -10,6 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
 func newPublisher(url string) (*ladder.Publisher, error) {
@@ -22,6 +23,15 @@ func newPublisher(url string) (*ladder.Publisher, error) {
 	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
 	// docs: end
 	return publisher, err
+}
+
+func TestThePublisherDeclaresTheLadderAndPublishes(t *testing.T) {
+	t.Parallel()
+	publisher, err := newPublisher(brokertest.VHost(t))
+	require.NoError(t, err)
+	ctx := testwait.Context(t)
+	require.NoError(t, publisher.PublishDelayed(ctx, "invoice", time.Hour, amqp.Publishing{}))
+	require.NoError(t, publisher.Close(ctx))
 }
 
 // BenchmarkNewPublisher compares a new publisher for each message with one for all messages. They
