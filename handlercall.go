@@ -12,16 +12,30 @@ const (
 		"dead-lettered; return ladder.Permanent(err) to keep it in the failed queue, or remove the call to drop it"
 )
 
-// A handlerCall is one call of a handler, and the amqp.Acknowledger of the handler's Delivery. Its
-// methods can be called from any goroutine, also after the handler has returned.
+// A handlerCall is one call of a handler. Its methods can be called from any goroutine, also after
+// the handler has returned.
 type handlerCall struct {
-	worker *worker
+	worker       *worker
+	delivery     Delivery // belongs to the handler
+	acknowledger handlerAcknowledger
 	// These are copies, because the handler may change its Delivery.
 	destination, messageID string
 
 	mu          sync.Mutex // guards requested and returnedNil
 	requested   settlement
 	returnedNil bool
+}
+
+func newHandlerCall(w *worker, d Delivery) *handlerCall {
+	c := &handlerCall{
+		worker:      w,
+		delivery:    d,
+		destination: d.Destination,
+		messageID:   d.MessageId,
+	}
+	c.acknowledger.request = c.request
+	c.delivery.Acknowledger = &c.acknowledger
+	return c
 }
 
 // A settlement is what a handler has asked for with Ack, Nack or Reject.
@@ -34,15 +48,22 @@ const (
 	settleRequeue
 )
 
-func (c *handlerCall) Ack(uint64, bool) error { return c.request(settleAck) }
+// A handlerAcknowledger is the amqp.Acknowledger of a handler's Delivery. It reaches its call only
+// through a function, because printers such as go-spew follow pointers. They would show the broker's
+// password, and read the consumer's state while it changes.
+type handlerAcknowledger struct {
+	request func(settlement) error
+}
 
-func (c *handlerCall) Nack(tag uint64, _, requeue bool) error { return c.Reject(tag, requeue) }
+func (a *handlerAcknowledger) Ack(uint64, bool) error { return a.request(settleAck) }
 
-func (c *handlerCall) Reject(_ uint64, requeue bool) error {
+func (a *handlerAcknowledger) Nack(tag uint64, _, requeue bool) error { return a.Reject(tag, requeue) }
+
+func (a *handlerAcknowledger) Reject(_ uint64, requeue bool) error {
 	if requeue {
-		return c.request(settleRequeue)
+		return a.request(settleRequeue)
 	}
-	return c.request(settleReject)
+	return a.request(settleReject)
 }
 
 // request records a settlement. Only the first one counts, because a Nack is often deferred as a

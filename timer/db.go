@@ -105,11 +105,25 @@ func (t *Timers) withHint(err error) error {
 
 // withoutPassword hides the text of a connection error if the database URL seems to be misparsed.
 // pgx prints the user, the database and the hosts, which may then contain parts of the password.
+//
+// Otherwise, withoutPassword removes the credentials from the error's fields, where a printer such
+// as go-spew would find them.
 func withoutPassword(err error) error {
 	if isMisparsed(err) {
 		return fmt.Errorf("ladder: check that the database has one URL, with known parameters, and special characters in its password percent-encoded: %w", redact.Error(err))
 	}
-	return err
+	failed, ok := err.(*pgconn.ConnectError) //nolint:errorlint // neither pgxpool nor database/sql wraps it
+	if !ok || failed.Config == nil {
+		return err
+	}
+	copied := *failed
+	copied.Config = &pgconn.Config{
+		Host:     failed.Config.Host,
+		Port:     failed.Config.Port,
+		Database: failed.Config.Database,
+		User:     failed.Config.User,
+	}
+	return &copied
 }
 
 func isMisparsed(err error) bool {

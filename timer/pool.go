@@ -90,7 +90,7 @@ func (p *relayPool) acquire(ctx context.Context) (*relayConn, error) {
 	case reserveConn != nil:
 		return reserveConn, nil
 	case err != nil && fullErr != nil:
-		return nil, fmt.Errorf("%w: %w", fullErr, err)
+		return nil, fmt.Errorf("%w: %w", fullErr, withoutPassword(err))
 	case err != nil:
 		return nil, withoutPassword(err)
 	}

@@ -100,23 +100,27 @@ func MangledDatabase(user, database string, hosts []string, settings map[string]
 // other cause, the text is "cannot connect".
 func Error(err error, known ...error) error {
 	if lookup, ok := errors.AsType[*net.DNSError](err); ok {
-		return redactedError{lookup.Err, err}
+		return withText(err, lookup.Err)
 	}
 	if number, ok := errors.AsType[syscall.Errno](err); ok {
-		return redactedError{number.Error(), err}
+		return withText(err, number.Error())
 	}
 	for _, cause := range append([]error{context.DeadlineExceeded, context.Canceled}, known...) {
 		if errors.Is(err, cause) {
-			return redactedError{cause.Error(), err}
+			return withText(err, cause.Error())
 		}
 	}
-	return redactedError{"cannot connect", err}
+	return withText(err, "cannot connect")
+}
+
+func withText(err error, text string) error {
+	return &redactedError{text: text, cause: func() error { return err }}
 }
 
 type redactedError struct {
-	text string
-	err  error
+	text  string
+	cause func() error // a function, so that a printer that follows pointers does not show the address
 }
 
-func (e redactedError) Error() string { return e.text }
-func (e redactedError) Unwrap() error { return e.err }
+func (e *redactedError) Error() string { return e.text }
+func (e *redactedError) Unwrap() error { return e.cause() }
