@@ -71,6 +71,9 @@ func New(config Config) (*Client, error) {
 	}
 	u, err := url.Parse(config.URL)
 	if err != nil || redact.Mangled(config.URL) {
+		if err := redact.CheckEnds(config.URL); err != nil {
+			return nil, fmt.Errorf("management URL: %w", err)
+		}
 		// Do not wrap the parser's error: it contains the URL with its password.
 		return nil, errors.New("management URL: must be like http://user:password@host:15672; percent-encode special characters in user and password")
 	}

@@ -140,3 +140,13 @@ func TestCertificatesNeedHTTPS(t *testing.T) {
 	require.ErrorContains(t, err, "use https")
 	assert.NotContains(t, err.Error(), "secret")
 }
+
+func TestNewNamesWhatIsAroundTheURL(t *testing.T) {
+	t.Parallel()
+	const url = "http://shop:secret@localhost:15672"
+	for given, want := range map[string]string{`"` + url + `"`: "has quotes", url + "\n": "has a line break"} {
+		_, err := management.New(management.Config{URL: given})
+		require.ErrorContains(t, err, want)
+		assert.NotContains(t, err.Error(), "secret")
+	}
+}

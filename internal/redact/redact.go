@@ -52,6 +52,21 @@ func Mangled(text string) bool {
 	return !hostName.MatchString(u.Hostname()) || credentials.MatchString(path) || atSignInQueryKey.MatchString(u.RawQuery)
 }
 
+// CheckEnds returns an error if a URL has something around it that a file or a variable often adds.
+// The user can't see that in an error that leaves out the URL. Call CheckEnds only for an invalid
+// URL, because a valid one can end with a quote.
+func CheckEnds(text string) error {
+	switch {
+	case strings.HasPrefix(text, "\ufeff"):
+		return errors.New("begins with a byte order mark: save its file without one")
+	case strings.TrimSpace(text) != text:
+		return errors.New("has a line break or other white space around it: remove that")
+	case strings.Trim(text, "\"'`“”‘’") != text:
+		return errors.New("has quotes around it: remove them")
+	}
+	return nil
+}
+
 // Ambiguous reports whether a URL has an @ after its host. For example, amqp://user:a@b/c@d can
 // mean the virtual host "c@d" on host b, or the password "a@b/c" for host d. Such a URL is valid,
 // but errors must not quote its host or path.

@@ -77,6 +77,9 @@ func CheckURL(url string, withTLS bool) error {
 	uri, err := amqp.ParseURI(url)
 	parsed, parseErr := neturl.Parse(url)
 	if err != nil || parseErr != nil || redact.Mangled(url) || strings.Contains(url, "#") {
+		if err := redact.CheckEnds(url); err != nil {
+			return fmt.Errorf("is not an AMQP URL, because it %w", err)
+		}
 		return errors.New("is not an AMQP URL (amqp://user:password@host:port/vhost, reserved characters percent-encoded); it is not quoted here because it may contain a password")
 	}
 	hasCertificates := withTLS || uri.CACertFile+uri.CertFile+uri.KeyFile+uri.ServerName != ""

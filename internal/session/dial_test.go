@@ -72,3 +72,24 @@ func TestCallbackThatHangsOrPanicsFailsOneAttempt(t *testing.T) {
 		})
 	}
 }
+
+func TestCheckURLNamesWhatIsAroundIt(t *testing.T) {
+	t.Parallel()
+	const url = "amqp://shop:secret@localhost:5672/"
+	for given, want := range map[string]string{
+		`"` + url + `"`: "has quotes around it",
+		"'" + url + "'": "has quotes around it",
+		"“" + url + "”": "has quotes around it",
+		url + "\n":      "has a line break or other white space around it",
+		url + "\r\n":    "has a line break or other white space around it",
+		url + " ":       "has a line break or other white space around it",
+		"\t" + url:      "has a line break or other white space around it",
+		"\ufeff" + url:  "begins with a byte order mark",
+		url + "%":       "percent-encoded",
+	} {
+		err := CheckURL(given, false)
+		require.ErrorContains(t, err, want, "%q", given)
+		assert.NotContains(t, err.Error(), "secret")
+	}
+	assert.NoError(t, CheckURL(url+"the-shops'", false), "the name of a virtual host can end with a quote")
+}
