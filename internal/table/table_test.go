@@ -39,3 +39,15 @@ func TestNumbersThatJSONLacks(t *testing.T) {
 	t.Parallel()
 	assert.Equal(t, amqp.Table{"a": []any{"NaN", "+Inf", 1.5}}, table.ForJSON(amqp.Table{"a": []any{math.NaN(), float32(math.Inf(1)), 1.5}}))
 }
+
+// A Table stands for the type of that name in streadway/amqp.
+type Table map[string]any
+
+func TestUnsupportedTypeIsNamedWithItsPackage(t *testing.T) {
+	t.Parallel()
+	_, err := new(table.Copier).Value(amqp.Table{"nested": Table{}})
+	assert.ErrorContains(t, err, "type github.com/rabbitladder/ladder/internal/table_test.Table is not supported")
+	assert.ErrorContains(t, err, "amqp.Table of github.com/rabbitmq/amqp091-go")
+	_, err = new(table.Copier).Value([]string{})
+	assert.ErrorContains(t, err, "type []string is not supported")
+}
