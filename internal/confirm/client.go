@@ -53,10 +53,25 @@ func (c *Client) awaitConnection(ctx context.Context, setup Setup) (*connection,
 			return nil, err
 		case !retryBackoff.Wait(ctx, math.MaxInt): // math.MaxInt selects the longest back-off
 			blocked := c.connectionFor(s).blockedErr()
-			reason := cmp.Or(blocked, session.NotConnected(s.SetUpErr(setup)))
+			reason := cmp.Or(blocked, session.NotConnected(whyNotSetUp(s, setup)))
 			return nil, fmt.Errorf("%w: %w", reason, ctx.Err())
 		}
 	}
+}
+
+// These errors say what a message has waited for on a connection that is open.
+var (
+	errSetupPending   = errors.New("the connection is being set up")
+	errDeclaring      = fmt.Errorf("%w, and is still declaring the ladder's queues, exchanges and bindings", errSetupPending)
+	errOpeningChannel = fmt.Errorf("%w, and is still opening a channel", errSetupPending)
+)
+
+// whyNotSetUp returns nil if the setup has succeeded.
+func whyNotSetUp(s *session.Session, setup Setup) error {
+	if s.IsSetUp(setup) {
+		return nil
+	}
+	return cmp.Or(s.SetUpErr(setup), errDeclaring)
 }
 
 // Session returns the current session, and waits for one if there is none.
@@ -94,8 +109,9 @@ func (c *Client) Send(ctx context.Context, m *Message) error {
 		if !retry {
 			return err
 		}
-		// The reason for a retry says more than ErrBacklog.
-		keepLast := m.Attempts != 0 && last != nil && errors.Is(err, ErrBacklog)
+		// The reason for a retry says more than what the retry has waited for.
+		retryMetBacklog := m.Attempts != 0 && errors.Is(err, ErrBacklog)
+		keepLast := last != nil && (retryMetBacklog || errors.Is(err, errSetupPending))
 		if err != nil && !keepLast {
 			last = err
 		}
@@ -225,8 +241,6 @@ func (c *Client) HealthErr(setup Setup) error {
 	}
 	return cmp.Or(c.connectionFor(s).blockedErr(), err)
 }
-
-var errSetupPending = errors.New("the connection is being set up")
 
 // Healthy implements Sender.
 func (c *Client) Healthy(setup Setup) error {

@@ -79,7 +79,7 @@ func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err 
 		return false, err
 	}
 	// Don't wait yet, so that the messages of a batch share a round trip, and channels open meanwhile.
-	c.session.BindRoute(m.Setup, m.Key) //nolint:contextcheck // other messages share the work
+	binding := c.session.BindRoute(m.Setup, m.Key) //nolint:contextcheck // other messages share the work
 	pc := c.channelFor(m)
 	outcome := pc.send(ctx, m)
 	if outcome != confirmed && m.Setup.Exchange(m.Exchange).Optional && rerouteIfRefused(m, pc, outcome) {
@@ -102,11 +102,26 @@ func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err 
 		if isClosed(pc.closed) {
 			return true, pc.closeErr
 		}
-		if ctx.Err() != nil && pc.isBacklogFor(m) {
-			return true, cmp.Or(c.stallErr(pc, m), ErrBacklog)
+		if ctx.Err() != nil {
+			return true, cmp.Or(c.stallErr(pc, m), pc.whyUnsent(m, binding))
 		}
 	}
 	return true, c.stallErr(pc, m)
+}
+
+// whyUnsent returns what a message was waiting for when its time ran out, or nil if that is unknown.
+// binding is the result of Session.BindRoute.
+func (pc *publishChannel) whyUnsent(m *Message, binding <-chan struct{}) error {
+	isUnbound := binding != nil && !isClosed(binding)
+	switch {
+	case isUnbound && m.Relay == nil: // a relay needs ErrBacklog, for which it counts no attempt
+		return errDeclaring
+	case pc.isBacklogFor(m):
+		return ErrBacklog
+	case !isClosed(pc.opened):
+		return errOpeningChannel
+	}
+	return nil
 }
 
 // isBacklogFor reports whether an unsent message has only waited behind others on this channel.

@@ -316,6 +316,32 @@ func TestMessageWithoutItsBindingsIsNotSent(t *testing.T) {
 	})
 }
 
+func TestFirstPublishSaysWhatItWaitedFor(t *testing.T) {
+	t.Parallel()
+	withUnboundLevels(t, ladder.Config{}, func(s *simulation) {
+		t := s.t
+		assertWaitsFor := func(p *ladder.Publisher, want string) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			err := p.PublishDelayed(ctx, "mail", time.Hour, anyMessage)
+			assert.ErrorContains(t, err, want)
+			assert.ErrorIs(t, err, ladder.ErrNotConnected)
+			assert.ErrorIs(t, err, context.DeadlineExceeded)
+			assert.True(t, ladder.SafeToRetry(err))
+		}
+		withoutRoute, _ := s.readyPublisher()
+		s.broker.update(func() { s.broker.bindDelay = 10 * time.Second })
+		assertWaitsFor(withoutRoute, "still declaring")
+		withoutLadder := s.publisherOn(s.connect(&client{name: "publisher"}), false)
+		assertWaitsFor(withoutLadder, "still declaring")
+
+		withoutChannel := s.publisherOn(s.connect(&client{name: "publisher"}), true)
+		require.NoError(t, withoutChannel.Ping(t.Context()))
+		s.broker.update(func() { s.broker.roundTrip = time.Second })
+		assertWaitsFor(withoutChannel, "still opening a channel")
+	})
+}
+
 // A new connection would send the unconfirmed messages a second time.
 func TestBindingThatMeetsAnAlarmKeepsItsConnection(t *testing.T) {
 	t.Parallel()
