@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"reflect"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -35,6 +36,16 @@ func (l *unitLog) warned() (durations []string) {
 	}
 	return durations
 }
+
+// rounded returns the attributes of each line that tells of a rounded delay.
+func (l *unitLog) rounded() (attributes []string) {
+	for _, found := range roundedLine.FindAllStringSubmatch(l.text.String(), -1) {
+		attributes = append(attributes, found[1])
+	}
+	return attributes
+}
+
+var roundedLine = regexp.MustCompile(`level=INFO msg="[^"]*Config\.Unit[^"]*another ladder[^"]*" (.*)`)
 
 // This test finds the fields by reflection, so that it also covers a new one.
 func TestEachDurationOfAConfigurationNeedsItsUnit(t *testing.T) {
@@ -85,6 +96,24 @@ func TestEachDurationOfAConfigurationNeedsItsUnit(t *testing.T) {
 	}
 }
 
+// handleAll consumes 20 messages. The handler returns the result at its first call for each.
+func handleAll(t *testing.T, b *laddertest.Broker, config ladder.ConsumerConfig, result error) {
+	config.Queue = "work"
+	seen := map[string]bool{}
+	b.Consume(config, func(_ context.Context, d *ladder.Delivery) error {
+		if seen[d.MessageId] {
+			return nil
+		}
+		seen[d.MessageId] = true
+		return result
+	})
+	for i := range 20 {
+		b.Enqueue("work", amqp.Publishing{MessageId: fmt.Sprint(i)})
+	}
+	b.Drain()
+	assert.Len(t, seen, 20)
+}
+
 func TestConsumerWarnsOnceOfMissingUnits(t *testing.T) {
 	t.Parallel()
 	const least = time.Millisecond
@@ -113,20 +142,7 @@ func TestConsumerWarnsOnceOfMissingUnits(t *testing.T) {
 		laddertest.Run(t, small(t), func(t *testing.T, b *laddertest.Broker) {
 			var log unitLog
 			c.config.Connection = log.connection()
-			c.config.Queue = "work"
-			seen := map[string]bool{}
-			b.Consume(c.config, func(_ context.Context, d *ladder.Delivery) error {
-				if seen[d.MessageId] {
-					return nil
-				}
-				seen[d.MessageId] = true
-				return c.result
-			})
-			for i := range 20 {
-				b.Enqueue("work", amqp.Publishing{MessageId: fmt.Sprint(i)})
-			}
-			b.Drain()
-			assert.Len(t, seen, 20, name)
+			handleAll(t, b, c.config, c.result)
 			assert.Equal(t, c.want, log.warned(), name)
 		})
 	}
@@ -183,6 +199,81 @@ func TestPublisherWarnsOnceOfMissingUnits(t *testing.T) {
 				require.NoError(t, c.publish(t.Context(), p))
 			}
 			assert.Equal(t, c.want, log.warned(), name)
+		})
+	}
+}
+
+func TestPublisherTellsOnceOfRounding(t *testing.T) {
+	t.Parallel()
+	const half = time.Second / 2
+	for name, c := range map[string]struct {
+		config ladder.Config
+		delay  time.Duration
+		want   []string
+	}{
+		"a millisecond": {ladder.Config{}, time.Millisecond, []string{`destination=work given="delay 1ms" unit=1s`}},
+		"half a unit":   {ladder.Config{}, half, []string{`destination=work given="delay 500ms" unit=1s`}},
+		"a long unit":   {ladder.Config{Unit: time.Minute, Levels: 4}, time.Second, []string{`destination=work given="delay 1s" unit=1m0s`}},
+
+		"over half a unit":    {ladder.Config{}, half + 1, nil},
+		"under a millisecond": {ladder.Config{}, time.Millisecond - 1, nil},
+		"no delay":            {ladder.Config{}, 0, nil},
+		"holding queues":      {ladder.Config{MaxHoldingDelay: time.Minute}, half, nil},
+	} {
+		laddertest.Run(t, mustLadder(t, c.config), func(t *testing.T, b *laddertest.Broker) {
+			var log unitLog
+			p := b.PublisherWith(ladder.PublisherConfig{Connection: log.connection()})
+			require.NoError(t, p.PublishAt(t.Context(), "work", time.Now().Add(c.delay), amqp.Publishing{}))
+			assert.Empty(t, log.rounded(), "an instant")
+			require.NoError(t, p.PublishBatch(t.Context(), []ladder.Message{{Destination: "work", Delay: c.delay}}))
+			assert.Equal(t, c.want, log.rounded(), name)
+			require.NoError(t, p.PublishDelayed(t.Context(), "work", c.delay, amqp.Publishing{}))
+			assert.Equal(t, c.want, log.rounded(), name)
+		})
+	}
+}
+
+func TestRoundingAndAMissingUnitHaveALineEach(t *testing.T) {
+	t.Parallel()
+	for _, delays := range [][]time.Duration{{time.Millisecond, 60}, {60, time.Millisecond}} {
+		laddertest.Run(t, small(t), func(t *testing.T, b *laddertest.Broker) {
+			var log unitLog
+			p := b.PublisherWith(ladder.PublisherConfig{Connection: log.connection()})
+			for _, delay := range delays {
+				require.NoError(t, p.PublishDelayed(t.Context(), "work", delay, amqp.Publishing{}))
+			}
+			assert.Len(t, log.rounded(), 1)
+			assert.Len(t, log.warned(), 1)
+		})
+	}
+}
+
+func TestConsumerTellsOnceOfRounding(t *testing.T) {
+	t.Parallel()
+	const short = 100 * time.Millisecond
+	line := func(name string) []string { return []string{`queue=work given="` + name + ` 100ms" unit=1s`} }
+	type ownPolicy struct{ ladder.FixedSteps }
+	for name, c := range map[string]struct {
+		policy ladder.RetryPolicy
+		result error
+		want   []string
+	}{
+		"RetryAfter":           {nil, fmt.Errorf("locked: %w", ladder.RetryAfter(short)), line("RetryAfter")},
+		"a backoff":            {ladder.ExponentialBackoff{Initial: short}, ladder.RetryAfter(short), line("Retry.Initial")},
+		"pointer to a backoff": {&ladder.ExponentialBackoff{Initial: short}, nil, line("Retry.Initial")},
+		"steps":                {ladder.FixedSteps{short, short}, errTest, line("Retry[0]")},
+		"pointer to steps":     {&ladder.FixedSteps{short}, nil, line("Retry[0]")},
+
+		"jitter":          {ladder.ExponentialBackoff{Jitter: 1}, errTest, nil},
+		"a later step":    {ladder.FixedSteps{time.Second, short}, errTest, nil},
+		"one attempt":     {ladder.ExponentialBackoff{Initial: short, MaxAttempts: 1}, nil, nil},
+		"a user's policy": {ownPolicy{ladder.FixedSteps{short}}, errTest, nil},
+		"UnavailableFor":  {nil, ladder.UnavailableFor(errTest, short), nil},
+	} {
+		laddertest.Run(t, mustLadder(t, ladder.Config{}), func(t *testing.T, b *laddertest.Broker) {
+			var log unitLog
+			handleAll(t, b, ladder.ConsumerConfig{Connection: log.connection(), Retry: c.policy}, c.result)
+			assert.Equal(t, c.want, log.rounded(), name)
 		})
 	}
 }

@@ -31,7 +31,7 @@ func TestDelayOf(t *testing.T) {
 						delay.Message(m, delay.Until(due))
 					}
 					time.Sleep(later)
-					found, err := delayOf(m.Metadata)
+					found, _, err := delayOf(m.Metadata)
 					require.NoError(t, err)
 					left := max(time.Until(due), 0)
 					assert.GreaterOrEqual(t, found, left)
@@ -50,12 +50,12 @@ func TestDelayOf(t *testing.T) {
 		{"2001-02-03T04:05:06Z", "1m", "0s"},
 		{"0001-01-01T00:00:00Z", "0s", "0s"},
 	} {
-		found, err := delayOf(message.Metadata{delay.DelayedUntilKey: c.until, delay.DelayedForKey: c.duration})
+		found, _, err := delayOf(message.Metadata{delay.DelayedUntilKey: c.until, delay.DelayedForKey: c.duration})
 		require.NoError(t, err)
 		assert.Equal(t, c.want, found.String())
 	}
 	for key, value := range map[string]string{delay.DelayedUntilKey: "tomorrow", delay.DelayedForKey: "5"} {
-		_, err := delayOf(message.Metadata{key: value})
+		_, _, err := delayOf(message.Metadata{key: value})
 		require.ErrorIs(t, err, ladder.ErrInvalidMessage)
 		require.ErrorContains(t, err, key+` "`+value+`"`)
 	}
@@ -94,5 +94,25 @@ func TestShortDelayLacksNoUnit(t *testing.T) {
 		assert.Empty(t, b.Parked(), "the message is not early")
 		b.Advance(time.Second)
 		assert.Len(t, b.Parked(), 1)
+	})
+}
+
+func TestOnlyADurationIsLoggedAsRounded(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
+		var log strings.Builder
+		connection := &ladder.Connection{Logger: slog.New(slog.NewTextHandler(&log, nil))}
+		p := Publisher{b.PublisherWith(ladder.PublisherConfig{Connection: connection})}
+		m := message.NewMessage("17", nil)
+		delay.Message(m, delay.For(time.Minute))
+		b.Advance(time.Minute + 900*time.Millisecond)
+		require.NoError(t, p.Publish("mail", m))
+		assert.Empty(t, log.String(), "the rest of a long delay")
+		delay.Message(m, delay.For(50*time.Millisecond))
+		require.NoError(t, p.Publish("mail", m))
+		assert.Contains(t, log.String(), `given="delay 50ms"`)
 	})
 }
