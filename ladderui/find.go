@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"html/template"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/inside"
@@ -41,7 +43,15 @@ func (h *handler) showFind(r *request) (_ any, err error) {
 			r.writeProgress(fmt.Sprintf("Searched %s of %s.", humanize.Number(done), humanize.Count(total, "place")))
 		},
 	}
+	if h.Authorize != nil {
+		search.Permit = h.permitSearch(r, strings.TrimSpace(page.Text))
+	}
 	if h.Timers != nil {
+		search.Destinations = func(ctx context.Context) ([]string, error) {
+			ctx, cancel := context.WithTimeout(ctx, optionalDataTimeout)
+			defer cancel()
+			return h.Timers.Destinations(ctx, h.Database)
+		}
 		search.SearchTimers = func(ctx context.Context, text string) ([]timersearch.Table, error) {
 			return inside.Of(h.Timers).Search(ctx, h.Timers, h.Database, text)
 		}
@@ -51,19 +61,48 @@ func (h *handler) showFind(r *request) (_ any, err error) {
 	return page, err
 }
 
+// permitSearch returns a function that asks Authorize about the page that lists a place.
+//
+// The function runs in the search's goroutines. As in the request's own goroutine, the calls of
+// Authorize do not overlap, and a panic does not end the service.
+func (h *handler) permitSearch(r *request, text string) func(overview.Place) error {
+	var mu sync.Mutex
+	return func(place overview.Place) (err error) {
+		address := string(listURL(place, text))
+		name, _, _ := strings.Cut(address, "?")
+		mu.Lock()
+		defer mu.Unlock()
+		defer func() {
+			if recover() != nil {
+				err = fmt.Errorf("the function Authorize has panicked when asked about the page %q", name)
+			}
+		}()
+		if !h.allowsPage(r, address) {
+			return fmt.Errorf("you are not allowed to search here, because Authorize refuses the page %q", name)
+		}
+		return nil
+	}
+}
+
 // Link returns the URL of the list that shows a place's matches, or "" if the page has none.
 func (p *findPage) Link(place overview.Place) template.URL {
-	if len(place.Commands) == 0 || len(place.Keys) > 0 || place.Limited {
+	cannotOpen := place.Limited || place.Kind == overview.StoppedMessages
+	if len(place.Commands) == 0 || len(place.Keys) > 0 || cannotOpen {
 		return ""
 	}
-	text := p.Answer.Text
+	return listURL(place, p.Answer.Text)
+}
+
+// listURL returns the URL of the list that searches only one place. No page lists the stopped
+// messages, so they get the URL that any other queue would have.
+func listURL(place overview.Place, text string) template.URL {
 	switch place.Kind {
-	case overview.FailedMessages, overview.ParkedMessages:
+	case overview.FailedMessages, overview.ParkedMessages, overview.StoppedMessages:
 		return pageURL("messages", "queue", place.Name, "search", text)
 	case overview.WaitingRetries, overview.HeldKeys:
 		return pageURL("retrying", "queue", place.Name, "search", text)
 	case overview.History:
-		return pageURL("history", "search", text, "period", "week")
+		return pageURL("history", "queue", place.Name, "search", text, "period", "week")
 	case overview.Timers, overview.Outbox, overview.Schedules:
 		return pageURL(timerPageOf(place), "destination", place.Name, "search", text)
 	default:

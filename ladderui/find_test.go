@@ -2,8 +2,10 @@ package ladderui_test
 
 import (
 	"fmt"
+	"html"
 	"net/http"
 	"net/url"
+	"path"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/journal"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderui"
@@ -123,4 +126,112 @@ func TestAKeyOfASearchShowsNoOtherKeys(t *testing.T) {
 	page = s.get("schedules?destination=reports&only=digest:1")
 	contains(t, page, "0 3 * * *")
 	assert.NotContains(t, page, "digest:10")
+}
+
+// findAs returns the text of the answer that a user gets. It includes the addresses of the links.
+func (s *timerSite) findAs(authorize func(*http.Request) bool, query string) string {
+	s.Helper()
+	s.serve(s.operator, func(c *ladderui.Config) {
+		c.Timers, c.Database = s.timers, s.pool
+		c.Authorize = func(r *http.Request) bool { return path.Base(r.URL.Path) == "find" || authorize(r) }
+	})
+	_, answer, _ := strings.Cut(s.site.get("find?"+query), "<button>Find</button>")
+	require.Contains(s, answer, "are never searched")
+	return html.UnescapeString(answer)
+}
+
+// only returns an Authorize function that demands a parameter.
+func only(parameter, value string) func(*http.Request) bool {
+	return func(r *http.Request) bool { return r.FormValue(parameter) == value }
+}
+
+// except returns an Authorize function that refuses the addresses with a text.
+func except(text string) func(*http.Request) bool {
+	return func(r *http.Request) bool { return !strings.Contains(r.RequestURI, text) }
+}
+
+func TestFindSearchesOnlyAllowedQueues(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.site = newSite(t, nil)
+	s.fail("no such mailbox", "account 17")
+	s.publish("nowhere", "account 17")
+	s.until(func(r *ops.Report) bool { return *r.Parking.Ready == 1 })
+	const failed, parked = "1 failed in mailer", "1 parked for destination nowhere"
+	const refusal = `: you are not allowed to search here, because Authorize refuses the page "messages"`
+	parking := s.operator.Ladder().ParkingQueue()
+
+	answer := s.findAs(allowPages("failed", "parked"), "text=account+17")
+	contains(t, answer, "Nothing was found, but", "mailer.failed", parking+refusal)
+	assert.Equal(t, s.findAs(allowPages("failed", "parked"), "text=account+18"), answer)
+
+	answer = s.findAs(only("queue", ladder.FailedQueue(queue)), "text=account+17&queue=mailer.failed")
+	contains(t, answer, failed, parking+refusal)
+	assert.NotContains(t, answer, parked)
+
+	answer = s.findAs(except("/admin/ladder/messages?queue=mailer.failed&search=account+17"), "text=account+17")
+	contains(t, answer, parked, "mailer.failed"+refusal)
+	assert.NotContains(t, answer, failed)
+
+	answer = s.findAs(func(*http.Request) bool { panic("a bug") }, "text=account+17")
+	contains(t, answer, "Nothing was found, but", "panicked")
+}
+
+func TestFindSearchesOnlyAllowedNotes(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.site = newSite(t, nil)
+	s.withJournal()
+	s.note(2, func(i int) journal.Note {
+		queue := []string{"hooks", "payroll"}[i]
+		return journal.Note{
+			Kind: journal.Retried, Time: time.Now().UnixMilli(), Next: time.Now().Add(time.Hour).UnixMilli(),
+			Queue: queue, ID: queue + "-1", Attempt: 1, Reason: "teapot",
+		}
+	})
+	s.note(2, func(i int) journal.Note {
+		queue := []string{"hooks", "payroll"}[i]
+		later := time.Now().Add(time.Hour).UnixMilli() // so that the hold outlasts the test
+		return journal.Note{Kind: journal.KeyHolding, Time: later, Since: later, Ref: queue, Queue: queue, Key: "teapot", Count: i}
+	})
+
+	answer := s.findAs(allowPages("history"), "text=teapot")
+	contains(t, answer, "2 notes in the history", "held keys: you are not allowed", `the page "retrying"`)
+	assert.NotRegexp(t, `waiting for a retry|"teapot" in`, answer)
+
+	answer = s.findAs(allowPages("retrying"), "text=teapot")
+	contains(t, answer, "a retry in hooks", "a retry in payroll", "2 held keys", `the page "history"`)
+	assert.NotContains(t, answer, "in the history")
+
+	for _, authorize := range []func(*http.Request) bool{only("queue", "hooks"), except("queue=payroll")} {
+		answer = s.findAs(authorize, "text=teapot&queue=hooks")
+		contains(t, answer, "a retry in hooks", "1 held key", "1 note in the history", "history?period=week&queue=hooks", `the page "history"`)
+		assert.NotContains(t, answer, "payroll")
+		assert.Equal(t, s.findAs(authorize, "text=payroll-2"), s.findAs(authorize, "text=payroll-1"))
+	}
+}
+
+func TestFindSearchesOnlyAllowedTimers(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.schedule("reminders", "ada:trial")
+	s.schedule("dunning", "ada:debt")
+	s.claimed("dunning", "ada:claimed", 3, "infinity")
+	_, err := s.timers.Repeat(testwait.Context(t), s.pool, timer.Recurring{Destination: "dunning", Key: "ada:rate", Cron: "0 3 * * *"})
+	require.NoError(t, err)
+
+	answer := s.findAs(allowPages("timers"), "text=ada")
+	contains(t, answer, "ada:trial", "ada:debt", "ada:claimed", `the page "schedules"`)
+	assert.NotContains(t, answer, "ada:rate")
+
+	answer = s.findAs(allowPages("schedules"), "text=ada")
+	contains(t, answer, "ada:rate", `the page "timers"`)
+	assert.NotRegexp(t, "ada:(trial|debt|claimed)|No match", answer)
+
+	for _, authorize := range []func(*http.Request) bool{only("destination", "reminders"), except("destination=dunning")} {
+		answer = s.findAs(authorize, "text=ada&destination=reminders")
+		contains(t, answer, "ada:trial", `the page "timers"`)
+		assert.NotContains(t, answer, "dunning")
+		assert.Equal(t, s.findAs(authorize, "text=bob:debt"), s.findAs(authorize, "text=ada:debt"))
+	}
 }

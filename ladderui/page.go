@@ -46,6 +46,10 @@ type Config struct {
 	//
 	// An open page renews itself through the path "waiting". If such a request gets a whole page,
 	// Authorize is also called with a copy of the request that has the path of that page.
+	//
+	// The page "find" searches a place only if Authorize allows the page that lists it. Authorize
+	// gets a copy of the request with that page's path and parameters, such as "queue", for each
+	// queue and destination.
 	Authorize func(*http.Request) bool
 
 	// MayChange reports whether the user of a request may make changes. Other users get a read-only
@@ -177,7 +181,7 @@ type handler struct {
 	serving     context.Context // ends when Serve begins to shut down
 	crossOrigin http.CrossOriginProtection
 	queueLocks  keyedLock // by queue name; held while a request reads the queue's messages
-	taskLocks   keyedLock // has two keys: "glance" for fetching queue lengths, "levels" for reading the delay queues
+	taskLocks   keyedLock // by task: "glance" fetches queue lengths, "levels" reads the delay queues
 	forms       formDeduplicator
 
 	// The fields below are only for caching. No request depends on an earlier one.

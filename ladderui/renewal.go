@@ -3,7 +3,6 @@ package ladderui
 import (
 	"html/template"
 	"net/http"
-	"strings"
 )
 
 // This file serves the route "waiting", from which an open page renews itself. The parameter "of"
@@ -38,25 +37,12 @@ func (h *handler) serveRenewal(w http.ResponseWriter, r *request) {
 	switch {
 	case !isWholePage || r.isPost():
 		h.serveLiveParts(w, r)
-	case !h.allowsPage(r, name):
+	case !h.allowsPage(r, name+"?"+r.Form.Encode()):
 		httpError(w, http.StatusForbidden, notAllowed)
 	default:
 		r.isRenewal = true
 		h.servePage(w, r, name)
 	}
-}
-
-// allowsPage asks Authorize about a copy of the request that has the path of the named page. So a
-// service that refuses a page by its path also refuses the page's renewal.
-func (h *handler) allowsPage(r *request, name string) bool {
-	if h.Authorize == nil {
-		return true
-	}
-	page := r.Clone(r.Context())
-	page.URL.Path = strings.TrimSuffix(r.URL.Path, "waiting") + name
-	page.URL.RawPath = ""
-	page.RequestURI = strings.Replace(r.RequestURI, "/waiting?", "/"+name+"?", 1)
-	return h.Authorize(page)
 }
 
 // liveParts are the parts that have the attribute data-live.
@@ -90,7 +76,7 @@ func (h *handler) serveLiveParts(w http.ResponseWriter, r *request) {
 	if onlyQueue != "" {
 		page = "queue"
 	}
-	if r.Form.Has("period") && h.allowsPage(r, page) {
+	if r.Form.Has("period") && h.allowsPage(r, page+"?"+r.Form.Encode()) {
 		parts.Dashboard = h.newDashboard(r, report, waitForExtras, onlyQueue)
 	}
 	_, _ = w.Write(render("live", parts))

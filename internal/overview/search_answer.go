@@ -105,7 +105,7 @@ func (a *Answer) NoMatch() string {
 		switch {
 		case p.Kind == FailedMessages && lacksText:
 			failedQueues++
-		case p.Kind == FailedMessages:
+		case p.Kind == FailedMessages, p.Kind == AllQueues:
 			failedTitle = "other failed queue"
 		case lacksText:
 			titles = append(titles, placeTitles[p.Kind])

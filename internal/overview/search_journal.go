@@ -26,10 +26,9 @@ func (s Search) searchJournal(ctx context.Context) (answer Answer) {
 		answer.Places = []Place{{Kind: WholeJournal, Gap: "the journal: " + describeError(err)}}
 		return answer
 	}
-	query := ops.Query{Filters: []ops.Filter{{Text: s.Text}}}
-	answer.Places = slices.Concat(s.findRetries(j, query), s.findHeldKeys(j, query), s.findHistory(j, query))
+	answer.Places = s.findPermitted(j)
 	if j.Skipped > 0 {
-		answer.Places = slices.DeleteFunc(answer.Places, func(p Place) bool { return p.Matches == 0 })
+		answer.Places = slices.DeleteFunc(answer.Places, func(p Place) bool { return p.Matches == 0 && p.isWhole() })
 		gap := "the journal: this version does not understand " + humanize.Count(j.Skipped, "note")
 		answer.Places = append(answer.Places, Place{Kind: WholeJournal, Gap: gap})
 	}
@@ -42,10 +41,30 @@ func (s Search) searchJournal(ctx context.Context) (answer Answer) {
 	return answer
 }
 
-func (s Search) findRetries(j *ops.Journal, query ops.Query) (places []Place) {
+// findPermitted returns the places that the user may see, and gaps for the others.
+func (s Search) findPermitted(j *ops.Journal) []Place {
+	var queues []string
+	if s.Permit != nil {
+		queues = NotedQueues(j, ops.Query{})
+	}
+	retries := s.accessTo(WaitingRetries, queues)
+	heldKeys := s.accessTo(HeldKeys, queues)
+	history := s.accessTo(History, queues)
+	query := ops.Query{Filters: []ops.Filter{{Text: s.Text}}}
+	return slices.Concat(
+		retries.withGap(s.findRetries(j, query, retries)),
+		heldKeys.withGap(s.findHeldKeys(j, query, heldKeys)),
+		history.withGap(s.findHistory(j, query, history)),
+	)
+}
+
+func (s Search) findRetries(j *ops.Journal, query ops.Query, a *access) (places []Place) {
 	counts := map[string]int{}
 	soonest := map[string]ops.Note{}
 	for n := range j.Retries(query) {
+		if !a.allows(n.Queue) {
+			continue
+		}
 		if counts[n.Queue] == 0 {
 			soonest[n.Queue] = n
 		}
@@ -68,8 +87,10 @@ func (s Search) findRetries(j *ops.Journal, query ops.Query) (places []Place) {
 	return places
 }
 
-func (s Search) findHeldKeys(j *ops.Journal, query ops.Query) []Place {
+func (s Search) findHeldKeys(j *ops.Journal, query ops.Query, a *access) []Place {
 	keys, unrecorded := j.HeldKeys(query)
+	keys = slices.DeleteFunc(keys, func(k ops.HeldKey) bool { return !a.allows(k.Queue) })
+	maps.DeleteFunc(unrecorded, func(queue string, _ int) bool { return !a.allows(queue) })
 	place := Place{Kind: HeldKeys, Matches: len(keys)}
 	if len(unrecorded) > 0 {
 		queues := strings.Join(slices.Sorted(maps.Keys(unrecorded)), ", ")
@@ -83,14 +104,18 @@ func (s Search) findHeldKeys(j *ops.Journal, query ops.Query) []Place {
 		named = append(named, QuoteKey(k.Key)+" in "+k.Queue)
 	}
 	place.Summary = humanize.Count(len(keys), "held key") + ": " + ListKeys(named, len(keys))
+	place.Name = a.nameIfLimited(keys[0].Queue)
 	place.Commands = s.searchCommand("retries holds", "")
 	return []Place{place}
 }
 
-func (s Search) findHistory(j *ops.Journal, query ops.Query) []Place {
+func (s Search) findHistory(j *ops.Journal, query ops.Query, a *access) []Place {
 	place := Place{Kind: History}
 	var last ops.Note
 	for n := range j.History(query) {
+		if !a.allows(n.Queue) {
+			continue
+		}
 		place.Matches++
 		last = n
 	}
@@ -98,6 +123,7 @@ func (s Search) findHistory(j *ops.Journal, query ops.Query) []Place {
 		message := cmp.Or(humanize.Shorten(last.MessageID, maxLabelBytes), "a message")
 		place.Summary = fmt.Sprintf("%s in the history, the last from %s: %s %s in %s",
 			humanize.Count(place.Matches, "note"), fromNow(last.Time), message, last.Kind, last.Queue)
+		place.Name = a.nameIfLimited(last.Queue)
 		place.Commands = s.searchCommand("history", "")
 	}
 	return []Place{place}

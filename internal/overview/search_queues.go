@@ -41,11 +41,11 @@ func (s Search) searchQueues(ctx context.Context, progress *searchProgress) (Ans
 		return answer, nil
 	}
 
-	scans := s.planScans(report, found.Stopped)
+	scans, refused := s.permittedScans(s.planScans(report, found.Stopped))
 	s.addStatistics(ctx, scans)
 	s.runScans(ctx, scans, progress)
 
-	answer := Answer{NotSearched: describeOthers(found.OtherLadders, found.OtherFailedQueues)}
+	answer := Answer{Places: refused, NotSearched: describeOthers(found.OtherLadders, found.OtherFailedQueues)}
 	for _, scan := range scans {
 		if scan.Matches == 0 && scan.isWhole() {
 			scan.Commands = nil
@@ -82,16 +82,20 @@ func noQueueRead(why string) Answer {
 // describeOthers names the ladders and the failed queues that are not searched, because they are
 // not known to be ours.
 func describeOthers(ladders, failedQueues []string) (sentences []string) {
-	const maxNamed = 5
-	list := func(names []string) string { return ListKeys(names[:min(len(names), maxNamed)], len(names)) }
 	if len(ladders) > 0 {
-		sentences = append(sentences, "Other ladders were not searched: "+list(ladders)+".")
+		sentences = append(sentences, "Other ladders were not searched: "+listNames(ladders)+".")
 	}
 	if len(failedQueues) > 0 {
-		sentences = append(sentences, "Failed queues that nothing ties to this ladder were not searched: "+list(failedQueues)+
+		sentences = append(sentences, "Failed queues that nothing ties to this ladder were not searched: "+listNames(failedQueues)+
 			". If one of them is yours, and no consumer works on it, name it in --failed-queues.")
 	}
 	return sentences
+}
+
+// listNames lists the first names, and counts the others.
+func listNames(names []string) string {
+	const maxNamed = 5
+	return ListKeys(names[:min(len(names), maxNamed)], len(names))
 }
 
 // planScans returns a scan for each queue. That includes the queues that seem empty, because
