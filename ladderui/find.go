@@ -2,6 +2,7 @@ package ladderui
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"html/template"
 	"strings"
@@ -47,6 +48,7 @@ func (h *handler) showFind(r *request) (_ any, err error) {
 		search.Permit = h.permitSearch(r, strings.TrimSpace(page.Text))
 	}
 	if h.Timers != nil {
+		search.LockDatabase = h.lockDatabase
 		search.Destinations = func(ctx context.Context) ([]string, error) {
 			ctx, cancel := context.WithTimeout(ctx, optionalDataTimeout)
 			defer cancel()
@@ -59,6 +61,16 @@ func (h *handler) showFind(r *request) (_ any, err error) {
 	page.Answer, err = search.Run(r.Context())
 	h.countsCache.invalidate() // queue lengths cached during the search miss its unacked messages
 	return page, err
+}
+
+// lockDatabase lets one search at a time read the tables. That takes seconds, and the pool can be
+// the one that the service needs for its own work.
+func (h *handler) lockDatabase(ctx context.Context) (unlock func(), err error) {
+	unlock, err = h.taskLocks.lock(ctx, "find", lockTimeout)
+	if err != nil {
+		return nil, errors.New("other searches are reading the database: try again when they have finished")
+	}
+	return unlock, nil
 }
 
 // permitSearch returns a function that asks Authorize about the page that lists a place.

@@ -1,16 +1,22 @@
 package ladderui_test
 
 import (
+	"bufio"
+	"context"
 	"fmt"
 	"html"
+	"io"
 	"net/http"
 	"net/url"
 	"path"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/chromedp/chromedp"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -233,5 +239,52 @@ func TestFindSearchesOnlyAllowedTimers(t *testing.T) {
 		contains(t, answer, "ada:trial", `the page "timers"`)
 		assert.NotContains(t, answer, "dunning")
 		assert.Equal(t, s.findAs(authorize, "text=bob:debt"), s.findAs(authorize, "text=ada:debt"))
+	}
+}
+
+// A stalledPool stalls the transactions in which a search reads the tables.
+type stalledPool struct {
+	*pgxpool.Pool
+	begun  atomic.Int64
+	resume <-chan struct{}
+}
+
+func (p *stalledPool) Begin(ctx context.Context) (pgx.Tx, error) {
+	p.begun.Add(1)
+	<-p.resume
+	return p.Pool.Begin(ctx)
+}
+
+func TestFindsTakeTurnsAtTheDatabase(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.schedule("reminders", "ada:trial")
+	stalled, resume := context.WithCancel(t.Context())
+	defer resume()
+	db := &stalledPool{Pool: s.pool, resume: stalled.Done()}
+	s.restart(db)
+
+	var answers []*bufio.Reader
+	for range 4 {
+		response, err := http.Get(s.server.URL + "/admin/ladder/find?text=ada")
+		require.NoError(t, err)
+		t.Cleanup(func() { _ = response.Body.Close() })
+		answers = append(answers, bufio.NewReader(response.Body))
+	}
+	for _, answer := range answers { // a search shows its progress after it has run for a second
+		for text := ""; !strings.Contains(text, "Searched "); {
+			var err error
+			text, err = answer.ReadString('<')
+			require.NoError(t, err)
+		}
+	}
+	contains(t, s.get("timers?search=ada"), "ada:trial")
+	assert.LessOrEqual(t, db.begun.Load(), int64(1))
+
+	resume()
+	for _, answer := range answers {
+		rest, err := io.ReadAll(answer)
+		require.NoError(t, err)
+		assert.Contains(t, string(rest), "1 timer for reminders")
 	}
 }

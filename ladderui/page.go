@@ -181,7 +181,7 @@ type handler struct {
 	serving     context.Context // ends when Serve begins to shut down
 	crossOrigin http.CrossOriginProtection
 	queueLocks  keyedLock // by queue name; held while a request reads the queue's messages
-	taskLocks   keyedLock // by task: "glance" fetches queue lengths, "levels" reads the delay queues
+	taskLocks   keyedLock // by task: "glance" fetches queue lengths, "levels" reads the delay queues, "find" searches the database
 	forms       formDeduplicator
 
 	// The fields below are only for caching. No request depends on an earlier one.

@@ -33,6 +33,8 @@ type Search struct {
 	SearchTimers func(ctx context.Context, text string) ([]timersearch.Table, error)
 	// LockQueue, if set, is called before a queue is read.
 	LockQueue func(ctx context.Context, queue string) (unlock func(), err error)
+	// LockDatabase, if set, is called before the database is read.
+	LockDatabase func(context.Context) (unlock func(), err error)
 	// Permit, if set, returns an error if the user may not search a place, which then becomes a gap.
 	// Only the place's Kind and Name count. Permit is called from several goroutines.
 	Permit func(Place) error

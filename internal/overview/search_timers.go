@@ -24,6 +24,13 @@ func (s Search) searchTimers(ctx context.Context) (answer Answer, err error) {
 
 // searchTables returns the places that the user may see, and gaps for the others.
 func (s Search) searchTables(ctx context.Context) ([]Place, error) {
+	if s.LockDatabase != nil {
+		unlock, err := s.LockDatabase(ctx)
+		if err != nil {
+			return nil, err
+		}
+		defer unlock()
+	}
 	var destinations []string
 	if s.Permit != nil {
 		destinations, _ = s.Destinations(ctx) // a missing one is asked about if it has a match
