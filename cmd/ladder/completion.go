@@ -4,9 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 
 	"github.com/alecthomas/kong"
-	"github.com/willabides/kongplete"
+	"github.com/riywo/loginshell"
 
 	"github.com/rabbitladder/ladder/internal/suggest"
 )
@@ -23,10 +24,12 @@ func (completionCommand) Help() string {
 }
 
 // completionScripts run the program with COMP_LINE set, which makes kongplete print the candidates.
+// If there are none, the shell completes the names of files.
+//
 // The first operand is the program's quoted path. The second is quoted twice, for a shell that
 // evaluates it again.
 var completionScripts = map[string]string{
-	"bash": "complete -C %[2]s ladder\n",
+	"bash": "complete -o default -C %[2]s ladder\n",
 	"zsh": `(( $+functions[compdef] )) || { autoload -U compinit && compinit }
 _ladder() { compadd -- ${(f)"$(COMP_LINE="${words[1,CURRENT]}" %[1]s)"} || _files }
 compdef _ladder ladder
@@ -34,7 +37,7 @@ compdef _ladder ladder
 	"fish": `function __complete_ladder
     COMP_LINE=(commandline -cp) %[1]s
 end
-complete -f -c ladder -a "(__complete_ladder)"
+complete -f -c ladder -n "__complete_ladder | string length -q" -a "(__complete_ladder)"
 `,
 }
 
@@ -42,8 +45,11 @@ complete -f -c ladder -a "(__complete_ladder)"
 func (completionCommand) BeforeApply(parsed *kong.Context) error {
 	shell := firstArgument[*string](parsed)
 	if shell == nil {
-		// kongplete has a script for the login shell, but cannot be asked for another shell.
-		return new(kongplete.InstallCompletions).BeforeApply(parsed)
+		path, err := loginshell.Shell()
+		if err != nil {
+			return fmt.Errorf("your login shell is unknown, so name bash, zsh or fish: %w", err)
+		}
+		shell = new(filepath.Base(path))
 	}
 	script, ok := completionScripts[*shell]
 	if !ok {
