@@ -132,6 +132,7 @@ func printUsageError(out io.Writer, parsed *kong.Context, err error) {
 		text = "unknown command " + rest
 	}
 	fmt.Fprintf(out, "ladder: %s\nTry `%s --help`.\n", text, command.FullPath())
+	printKeyHint(out, command, parsed.Args)
 	if len(command.Positional) == 0 {
 		return
 	}
@@ -139,6 +140,32 @@ func printUsageError(out io.Writer, parsed *kong.Context, err error) {
 	if strings.HasPrefix(text, "unknown flag ") || slices.ContainsFunc(parsed.Args, looksLikeOutputFlag) {
 		fmt.Fprintln(out, `If an argument begins with "-", give all flags first, and put "--" before it.`)
 	}
+}
+
+// printKeyHint explains a --key without --cert, which was probably meant to select messages.
+func printKeyHint(out io.Writer, command *kong.Node, arguments []string) {
+	if !containsFlag(arguments, "--key") || containsFlag(arguments, "--cert") {
+		return
+	}
+	fmt.Fprintln(out, "--key names the file with the private key for TLS.")
+	isForKey := func(flag *kong.Flag) bool { return flag.Name == "for-key" }
+	if slices.ContainsFunc(command.Flags, isForKey) {
+		fmt.Fprintln(out, "To select a customer key, use --for-key.")
+	}
+}
+
+// containsFlag reports whether the user has typed a flag. kong can't tell, because it records no
+// flags from the first invalid one on.
+func containsFlag(arguments []string, flag string) bool {
+	for _, argument := range arguments {
+		if argument == "--" {
+			break
+		}
+		if name, _, _ := strings.Cut(argument, "="); name == flag {
+			return true
+		}
+	}
+	return false
 }
 
 // closestCommands returns the commands below parent whose name the user most likely meant to type.

@@ -128,3 +128,23 @@ func TestAnArgumentWithADashGetsAHint(t *testing.T) {
 		assert.Equal(t, want, strings.Contains(r.err, `put "--" before it`), "%s: %s", line, r.err)
 	}
 }
+
+func TestKeyWithoutCertGetsAHint(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]struct{ namesTLS, namesForKey bool }{
+		"failed list hooks --key acme":      {true, true},
+		"failed replay --key=acme hooks":    {true, true},
+		"history --key main.go":             {true, true}, // the file exists
+		"retries holds --key .":             {true, true},
+		"timers cancel mail --key acme":     {true, false},
+		"--key acme verify":                 {true, false},
+		"history --key acme --cert main.go": {},
+		"history --most x -- --key":         {},
+		"retries holds --keys --most x":     {},
+	} {
+		r := command(t, strings.Fields(line)...)
+		assert.Equal(t, exitUsage, r.code, line)
+		assert.Equal(t, want.namesTLS, strings.Contains(r.err, "TLS"), "%s: %s", line, r.err)
+		assert.Equal(t, want.namesForKey, strings.Contains(r.err, "--for-key"), "%s: %s", line, r.err)
+	}
+}
