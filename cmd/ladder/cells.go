@@ -18,6 +18,11 @@ var (
 	messageColumn = column{title: "message", minWidth: 36, isID: true} // a UUID stays whole
 	bodyColumn    = column{title: "body", minor: 1, minWidth: 16, isPreview: true}
 	errorColumn   = column{title: "reason", minWidth: 32}
+
+	// wholeErrorColumn can be narrow, because a longer reason is printed below its row.
+	wholeErrorColumn = column{title: "reason", minWidth: 10, isWhole: true}
+	// programColumn loses its middle, because the names of replicas usually differ at their end.
+	programColumn = column{title: "program", minWidth: 20}
 )
 
 func nameColumn(title string, minor int) column {

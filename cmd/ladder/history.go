@@ -67,16 +67,19 @@ func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 	queue := column{title: "queue", minor: 2, minWidth: 14, isPipedOnly: c.Queue != nil}
 	event := column{title: "what happened", shortTitle: "event", minWidth: 14, isPreview: true}
 	reason := errorColumn
+	program := programColumn
 	if len(request.filters.MessageID) == 1 {
 		message.isPipedOnly = true
 		event.minWidth = 24
 		event.isWhole = true
-		reason.isWhole = true
+		reason = wholeErrorColumn
+	} else {
+		program.minor = 3
 	}
 	rows, err := listFormat[ops.Note]{
 		newCSVWriter: sheet.History,
 		emptyText:    request.emptyText("The journal has no notes about messages.", "No note matches."),
-		columns:      []column{{title: "time"}, message, queue, countColumn("attempt", 1), event, reason},
+		columns:      []column{{title: "time"}, message, queue, countColumn("attempt", 1), event, reason, program},
 		row: func(n ops.Note) []any {
 			attempt := ""
 			if n.Attempt > 0 {
@@ -84,7 +87,7 @@ func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 			}
 			what := cell{text: describeEvent(n), style: eventStyles[n.Kind]}
 			why := withKey(n.Key, n.HasKey, reasonCell(n.Reason))
-			return []any{timeCell(n.Time), n.MessageID, n.Queue, attempt, what, why}
+			return []any{timeCell(n.Time), n.MessageID, n.Queue, attempt, what, why, n.Program}
 		},
 	}.print(stdio.out, flags, notes)
 	if err != nil {

@@ -67,7 +67,7 @@ func TestActionsOnMessagesAreNoted(t *testing.T) {
 		`anna|replay|` + parking + `|1|all messages for "mial", to destination "mail"|typo`,
 		`anna|drop|` + parking + `|1|all messages|unused`,
 	}, actionsOf(t, do("actions -o json")))
-	assert.Regexp(t, `m1 +mailer +dropped by anna +spam\n$`, do("history m1").out)
+	assert.Regexp(t, `m1 +mailer +dropped by anna +spam +ladder command on .+\n$`, do("history m1").out)
 	assert.Len(t, actionsOf(t, do("actions --message-id m2 -o json")), 1)
 }
 

@@ -41,9 +41,15 @@ func newJournalFixture(t *testing.T, more ...string) journalFixture {
 // write adds a batch to the journal, whose writer has dropped some notes before it.
 func (s journalFixture) write(dropped int, notes ...journal.Note) {
 	s.Helper()
+	s.writeAs("shop", dropped, notes...)
+}
+
+// writeAs is like write, for the given program.
+func (s journalFixture) writeAs(program string, dropped int, notes ...journal.Note) {
+	s.Helper()
 	var body strings.Builder
 	lines := json.NewEncoder(&body)
-	require.NoError(s, lines.Encode(journal.Header{Version: journal.Version, Time: time.Now().UnixMilli(), Program: "shop", Dropped: dropped}))
+	require.NoError(s, lines.Encode(journal.Header{Version: journal.Version, Time: time.Now().UnixMilli(), Program: program, Dropped: dropped}))
 	for _, n := range notes {
 		require.NoError(s, lines.Encode(n))
 	}
@@ -99,7 +105,7 @@ func TestRetriesOfAConsumerAreListed(t *testing.T) {
 	eventually(t, func() bool { r = do("retries list hooks"); return strings.Contains(r.out, "order-17") })
 	assert.Regexp(t, `\norder-17 +hooks +hook +1 +[-\d]+ [:\d]+ +in \w+ +the shop is down\n\nTotal: 1 message waiting for a retry.\n$`, r.out)
 	assert.Empty(t, r.err)
-	assert.Regexp(t, `order-17 +hooks +1 +retried, next after 1h +the shop is down\n$`, do("history order-17").out)
+	assert.Regexp(t, `order-17 +hooks +1 +retried, next after 1h +the shop is down +.+ on .+\n$`, do("history order-17").out)
 }
 
 func TestHeldKeyOfAConsumerIsListed(t *testing.T) {
@@ -210,8 +216,8 @@ func TestListsFromTheJournal(t *testing.T) {
 		t.Parallel()
 		do := succeeding(t, s.flags)
 		r := do("history done")
-		assert.Regexp(t, `\n.* 1 +late by 3m *\n.* 1 +retried, next after 10m +order 1 is locked\n.* 2 +failed +order 1 is locked\n`+
-			`.*hooks +replayed by anna +unlocked\n.* 1 +succeeded *\n$`, r.out)
+		assert.Regexp(t, `\n.* 1 +late by 3m +shop\n.* 1 +retried, next after 10m +order 1 is locked +shop\n.* 2 +failed +order 1 is locked +shop\n`+
+			`.*hooks +replayed by anna +unlocked +shop\n.* 1 +succeeded +shop\n$`, r.out)
 		assert.Empty(t, r.err)
 		r = do("history --queue hooks --most 2 -o csv")
 		assert.Equal(t, []string{"last", "next"}, csvColumn(t, r, "message_id"))

@@ -127,10 +127,10 @@ func (m shownMessage) print(out io.Writer, flags *ladderFlags, history []ops.Not
 		return err
 	}
 	t := newTable(out, "  ", column{title: "time"}, countColumn("attempt", 0), column{title: "what happened", minWidth: 20, isWhole: true},
-		column{title: "reason", minWidth: 32, isWhole: true})
+		wholeErrorColumn, programColumn)
 	for _, n := range history {
 		attempt := strings.TrimPrefix(strconv.Itoa(n.Attempt), "0") // an operator's action has none
-		t.row(timeCell(n.Time), attempt, cell{text: describeEvent(n), style: eventStyles[n.Kind]}, reasonCell(n.Reason))
+		t.row(timeCell(n.Time), attempt, cell{text: describeEvent(n), style: eventStyles[n.Kind]}, reasonCell(n.Reason), n.Program)
 	}
 	return t.Flush()
 }

@@ -44,7 +44,7 @@ func TestShowPrintsAFailedMessageInFull(t *testing.T) {
 	for _, want := range []string{
 		`^Message: +order-17\n`, `end\n +second \\u001b\[2J line\n`, `Last failure: +2026-01-14 09:00:00`, `Exchange: +shop`, `shipping \(expired\)`,
 		`correlation_id: +c-1`, `priority: +3`, `user_id: +guest`, `trace.hops\[0\]: +edge`, `trace.hops\[1\]: +0xff`, `empty: +""`,
-		`\n    "customer": 17\n`, `History:\n.*\n.* failed\n +很长`,
+		`\n    "customer": 17\n`, `History:\n.*\n.* failed +shop\n +很长`,
 	} {
 		assert.Regexp(t, want, r.out)
 	}
@@ -90,6 +90,39 @@ func TestHistoryOfOneMessageIsNotCut(t *testing.T) {
 			assert.Equal(t, len(notes), strings.Count(collapseSpace(out), reason), line)
 			assert.Contains(t, collapseSpace(out), "replayed by "+by, line)
 		}
+	}
+}
+
+func TestHistoryNamesTheReplicaOfEachAttempt(t *testing.T) {
+	t.Parallel()
+	s := newJournalFixture(t)
+	s.do("declare --consumer mailer=mail")
+	queues := failedFixture{t, s.flags, channel(t, s.address)}
+	require.NoError(t, queues.ch.PublishWithContext(t.Context(), "", "mailer.failed", false, false, amqp.Publishing{MessageId: "order-17"}))
+	queues.await("mailer.failed", 1)
+	const prefix = "invoice-mailer on invoice-mailer-7d9f6c5b8d-"
+	now := time.Now()
+	for i, program := range []string{prefix + "x2k4p", prefix + "q7w9z", "a\x1b[2J\nb"} {
+		s.writeAs(program, 0, journal.Note{
+			Kind:    journal.Retried,
+			Time:    now.UnixMilli(),
+			Next:    now.Add(time.Hour).UnixMilli(),
+			Queue:   "mailer",
+			ID:      "order-17",
+			Attempt: i + 1,
+			Reason:  sampleError,
+		})
+	}
+	const attempts = `(?s) 1 +retried[^\n]*-x2k4p\n.* 2 +retried[^\n]*-q7w9z\n.* 3 +retried[^\n]* a\\u001b\[2J\S+b\n`
+	for _, line := range []string{"failed show mailer order-17", "history order-17"} {
+		shown := onTerminal(t, slices.Concat(s.flags, strings.Fields(line))...).out
+		assertFits(t, shown, 80)
+		assert.Regexp(t, attempts, shown, line)
+	}
+	for _, line := range []string{"failed show mailer order-17", "history order-17", "history"} {
+		piped := s.do(line).out
+		assert.Regexp(t, attempts, piped, line)
+		assert.Regexp(t, `what happened +reason +program\n.* `+prefix, piped, line)
 	}
 }
 

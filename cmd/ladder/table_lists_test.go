@@ -68,8 +68,8 @@ func TestJournalListsFit(t *testing.T) {
 	assertListFits(t, s.flags, "retries count", `\nhooks +1 .*\n  Post .*acme\.example.* refused\n`)
 	assertListFits(t, s.flags, "retries count --per 1h", `^from `)
 	assertListFits(t, s.flags, "retries holds", `\nhooks .* in \w+ .*acme`, `\n注文.*-17 +hooks .* next message .*429\n`)
-	assertListFits(t, s.flags, "history", sampleUUID+` +retried.*used\n`)
-	assertListFits(t, s.flags, "history "+sampleUUID, ` retried, next after 1h\n  Post .*acme\.example.* refused\n`)
+	assertListFits(t, s.flags, "history", sampleUUID+` +retried.*used\n`, "Not shown: .*program")
+	assertListFits(t, s.flags, "history "+sampleUUID, ` retried, next after 1h +shop\n  Post .*acme\.example.* refused\n`)
 	assertListFits(t, s.flags, "history unknown", `held\skey`)
 	assertListFits(t, s.flags, "actions", `anna +replay +hooks +7\+ unfinished +note: `)
 }
