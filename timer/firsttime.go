@@ -12,7 +12,11 @@ import (
 var ErrNoTransaction = errors.New("ladder: FirstTime needs a transaction: begin one, pass it to FirstTime, and commit the effect with it")
 
 const (
-	transactionIDSQL = `SELECT pg_current_xact_id()::text`
+	// transactionIDSQL has an INSERT of no rows, so that a proxy such as Pgpool-II sends the statement
+	// to the primary. The INSERT names the columns of firstTimeSQL, and so needs the same privileges.
+	transactionIDSQL = `
+WITH no_rows AS (INSERT INTO ladder.handled (queue, message_id) SELECT '', '' WHERE false)
+SELECT pg_current_xact_id()::text`
 
 	// firstTimeSQL records the message only if the current transaction id is $3, the result of
 	// transactionIDSQL. If the caller has no transaction, the two statements get different ids.

@@ -52,3 +52,52 @@ func TestEachAttemptWithoutAMessageIdIsRefused(t *testing.T) {
 	}
 	require.Zero(t, s.count("handled"))
 }
+
+func TestFirstTimeBehindAProxyThatSplitsReads(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	standby := s.laggingStandby()
+	_, err := s.timers.FirstTime(t.Context(), splittingProxy{primary: s.pool, standby: standby}, "mailer", "1")
+	require.ErrorIs(t, err, timer.ErrNoTransaction)
+	for _, want := range []bool{true, false} {
+		var first bool
+		require.NoError(t, pgx.BeginFunc(t.Context(), s.pool, func(tx pgx.Tx) (err error) {
+			first, err = s.timers.FirstTime(t.Context(), splittingProxy{primary: tx, standby: standby}, "mailer", "1")
+			return err
+		}))
+		require.Equal(t, want, first)
+	}
+	require.Equal(t, 1, s.count("handled"))
+}
+
+func TestFirstTimeNeedsOnlyTheRightToInsert(t *testing.T) {
+	t.Parallel()
+	for _, right := range []string{"INSERT", "INSERT (queue, message_id)"} {
+		s := newSite(t).asUser(`GRANT USAGE ON SCHEMA ladder TO shop`, `GRANT `+right+` ON ladder.handled TO shop`)
+		for _, want := range []bool{true, false} {
+			first, err := s.firstTimeIn(pgx.ReadWrite)
+			require.NoError(t, err, right)
+			require.Equal(t, want, first, right)
+		}
+	}
+}
+
+func TestFirstTimeSaysWhyItCannotRecord(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	_, err := s.firstTimeIn(pgx.ReadOnly)
+	require.ErrorContains(t, err, "read-only transaction (SQLSTATE 25006)")
+
+	s.run(`DROP TABLE ladder.handled`)
+	_, err = s.firstTimeIn(pgx.ReadWrite)
+	require.ErrorContains(t, err, "call Migrate")
+}
+
+// firstTimeIn calls FirstTime in a new transaction, always for the same message.
+func (s *site) firstTimeIn(mode pgx.TxAccessMode) (first bool, err error) {
+	err = pgx.BeginTxFunc(s.Context(), s.pool, pgx.TxOptions{AccessMode: mode}, func(tx pgx.Tx) (err error) {
+		first, err = s.timers.FirstTime(s.Context(), tx, "mailer", "1")
+		return err
+	})
+	return first, err
+}
