@@ -125,12 +125,15 @@ func (p postgres) execChange(ctx context.Context, db DB, statement, countOutbox,
 	return p.addTooLate(ctx, db, c, countOutbox, destination, key)
 }
 
+// onPrimarySQL keeps Pgpool-II from sending a query to a standby. It must begin the statement.
+const onPrimarySQL = `/*NO LOAD BALANCE*/ `
+
 // addTooLate counts the timers in the outbox table, where relays keep them while sending, and adds
 // them to c.TooLate. The count needs its own statement, because only a new snapshot shows a timer
-// that a relay has just claimed.
+// that a relay has just claimed. A standby may not have that timer in its outbox table yet.
 func (p postgres) addTooLate(ctx context.Context, db DB, c Changes, statement, destination, key string) (Changes, error) {
 	var inOutbox int
-	err := p.queryRow(ctx, db, statement, destination, key).Scan(&inOutbox)
+	err := p.queryRow(ctx, db, onPrimarySQL+statement, destination, key).Scan(&inOutbox)
 	c.TooLate += inOutbox
 	return c, err
 }

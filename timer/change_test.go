@@ -233,3 +233,18 @@ func TestCancelAtTheDueInstant(t *testing.T) {
 	require.Less(t, counts[timer.Cancelled], count)
 	s.expect(inbox, fates, dues)
 }
+
+func TestALaggingStandbyHidesNoTimerThatIsBeingSent(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.schedule(timer.Timer{Destination: "mail", Key: "ann"})
+	proxy := splittingProxy{primary: s.pool, standby: s.laggingStandby()}
+	s.claim(1)
+
+	verdict, err := s.timers.Cancel(t.Context(), proxy, "mail", "ann")
+	require.NoError(t, err)
+	require.Equal(t, timer.TooLate, verdict)
+	changes, err := s.timers.MoveAll(t.Context(), proxy, "mail", "a", time.Hour)
+	require.NoError(t, err)
+	require.Equal(t, timer.Changes{TooLate: 1}, changes)
+}
