@@ -87,6 +87,40 @@ func TestAPrefixSelectsExactlyItsKeysInEachEncoding(t *testing.T) {
 	}
 }
 
+// Without client_encoding, PostgreSQL takes the bytes of UTF-8 as characters of the database's
+// encoding. The second byte of "Á" is not a character in WIN1252.
+func TestContainsFindsAKeyInEachEncoding(t *testing.T) {
+	t.Parallel()
+	const key = "k:Müller"
+	for _, encoding := range []string{"UTF8", "SQL_ASCII", "LATIN1", "WIN1252"} {
+		for client, create := range map[string]func(testing.TB, string) string{"default": newDatabaseWithoutConversion, "UTF8": newDatabase} {
+			t.Run(encoding+"/"+client, func(t *testing.T) {
+				t.Parallel()
+				s := newSiteAt(t, create(t, encoding))
+				for _, stored := range []string{key, "k:Möller", "k:Ágnes"} {
+					s.schedule(timer.Timer{Destination: "mail", Key: stored, Delay: time.Hour})
+					s.change(stored, "@yearly")
+				}
+				for _, text := range []string{"Müller", "mÜLLER"} {
+					options := timer.ListOptions{Contains: text}
+					timers := s.list("mail", options)
+					require.Len(t, timers, 1, text)
+					require.Equal(t, key, timers[0].Key)
+
+					schedules, err := s.timers.Schedules(t.Context(), s.pool, "mail", options)
+					require.NoError(t, err)
+					require.Len(t, schedules, 1, text)
+					require.Equal(t, key, schedules[0].Key)
+
+					counts, err := s.timers.CountDue(t.Context(), s.pool, timer.Filter{Contains: text})
+					require.NoError(t, err)
+					require.Equal(t, []int{1}, counts, text)
+				}
+			})
+		}
+	}
+}
+
 // newDatabase creates a database with an encoding, and returns its URL.
 func newDatabase(tb testing.TB, encoding string) string {
 	tb.Helper()
@@ -105,6 +139,17 @@ func newDatabase(tb testing.TB, encoding string) string {
 	u.Path = name
 	query := u.Query()
 	query.Set("client_encoding", "UTF8") // Go's; pgx leaves the database's
+	u.RawQuery = query.Encode()
+	return u.String()
+}
+
+// newDatabaseWithoutConversion is like newDatabase, but its URL has no client_encoding.
+func newDatabaseWithoutConversion(tb testing.TB, encoding string) string {
+	tb.Helper()
+	u, err := url.Parse(newDatabase(tb, encoding))
+	require.NoError(tb, err)
+	query := u.Query()
+	query.Del("client_encoding")
 	u.RawQuery = query.Encode()
 	return u.String()
 }

@@ -106,7 +106,9 @@ func containsSQL(text string) (format, argument string) {
 	if utf8.RuneCountInString(text) == len(text) {
 		return `strpos(lower(key), %s) > 0`, strings.ToLower(text)
 	}
-	return `encode(convert_to(key, 'UTF8'), 'hex') ~ %s`, caseFoldPattern(text)
+	// In the client's encoding, the key has the UTF-8 bytes that the program has stored. That encoding
+	// need not be UTF8, because it defaults to the database's.
+	return `encode(convert_to(key, (SELECT pg_client_encoding())), 'hex') ~ %s`, caseFoldPattern(text)
 }
 
 // query returns the statement that lists a page of timers, and its arguments.
