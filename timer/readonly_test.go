@@ -97,6 +97,26 @@ func TestRelayKeepsThePoolOfAReadOnlyDatabase(t *testing.T) {
 	inbox.wait(t, 1)
 }
 
+// The pool stays full, and the reserve's first connection is read-only, like one to a former primary.
+func TestRelayResetsItsReserveAfterAFailover(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	const unlimited = -1
+	database := limitedUser(t, unlimited, s)
+	alterUser := func(change string) {
+		_, err := s.pool.Exec(t.Context(), `ALTER ROLE `+s.schema+`_user `+change)
+		require.NoError(t, err)
+	}
+	alterUser(`SET default_transaction_read_only = on`)
+	full := newFullPool(s, database)
+	logged := make(brokertest.Log, 100)
+	full.relay(s, timer.RelayConfig{Logger: slog.New(slog.NewTextHandler(logged, nil))})
+	logged.WaitFor(t, "read-only")
+
+	alterUser(`RESET ALL`)
+	full.requireSending(s)
+}
+
 func TestFailedCallsKeepThePoolOfAReadOnlyDatabase(t *testing.T) {
 	t.Parallel()
 	type uncomparable struct {
