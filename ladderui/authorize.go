@@ -1,9 +1,16 @@
 package ladderui
 
 import (
+	"context"
+	"fmt"
+	"log/slog"
 	"net/http"
 	"path"
+	"runtime/debug"
 	"strings"
+	"sync"
+
+	"github.com/rabbitladder/ladder/internal/overview"
 )
 
 // allowsPage asks Authorize whether the user of a request may load another page. The address is
@@ -29,4 +36,56 @@ func (h *handler) allowsPage(r *request, address string) bool {
 func directoryOf(urlPath string) string {
 	directory, _ := path.Split(urlPath)
 	return directory
+}
+
+// A permitFunc returns an error if the user may not search a place.
+type permitFunc func(overview.Place) error
+
+// permitSearch returns a function that asks Authorize about the page that lists a place.
+//
+// The function runs in the search's goroutines. As in the request's own goroutine, the calls of
+// Authorize do not overlap, and a panic is logged and does not end the service.
+func (h *handler) permitSearch(r *request, text string) permitFunc {
+	var mu sync.Mutex
+	foreign := foreignParameters(r)
+	return func(place overview.Place) (err error) {
+		address := string(listURL(place, text)) + foreign
+		name, _, _ := strings.Cut(address, "?")
+		mu.Lock()
+		defer mu.Unlock()
+		if err := context.Cause(r.Context()); err != nil {
+			return err
+		}
+		defer func() {
+			if value := recover(); value != nil {
+				slog.Error("ladder: Authorize panicked", "page", name, "panic", value, "stack", string(debug.Stack()))
+				err = fmt.Errorf("not searched, because Authorize panicked at the page %q", name)
+			}
+		}()
+		if !h.allowsPage(r, address) {
+			return fmt.Errorf("not searched, because Authorize does not allow you the page %q", name)
+		}
+		return nil
+	}
+}
+
+// listParameters are the parameters that narrow a list. A search ignores them, so Authorize must not
+// see those that a user has added to the search's address.
+var listParameters = []string{
+	"after", "all", "destination", "due", "except", "for-key", "from", "group", "id", "only",
+	"page", "period", "queue", "search", "since", "stopped", "unsendable", "until", "zone",
+}
+
+// foreignParameters returns the parameters of a search that are not ours, such as a login's token.
+// The result is empty, or begins with "&".
+func foreignParameters(r *request) string {
+	query := r.URL.Query()
+	query.Del("text")
+	for _, name := range listParameters {
+		query.Del(name)
+	}
+	if len(query) == 0 {
+		return ""
+	}
+	return "&" + query.Encode()
 }

@@ -2,14 +2,11 @@ package ladderui
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"html/template"
 	"strings"
-	"sync"
 	"time"
 
-	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/internal/timersearch"
@@ -48,52 +45,13 @@ func (h *handler) showFind(r *request) (_ any, err error) {
 		search.Permit = h.permitSearch(r, strings.TrimSpace(page.Text))
 	}
 	if h.Timers != nil {
-		search.LockDatabase = h.lockDatabase
-		search.Destinations = func(ctx context.Context) ([]string, error) {
-			ctx, cancel := context.WithTimeout(ctx, optionalDataTimeout)
-			defer cancel()
-			return h.Timers.Destinations(ctx, h.Database)
-		}
 		search.SearchTimers = func(ctx context.Context, text string) ([]timersearch.Table, error) {
-			return inside.Of(h.Timers).Search(ctx, h.Timers, h.Database, text)
+			return h.searchTimers(ctx, text, search.Permit)
 		}
 	}
 	page.Answer, err = search.Run(r.Context())
 	h.countsCache.invalidate() // queue lengths cached during the search miss its unacked messages
 	return page, err
-}
-
-// lockDatabase lets one search at a time read the tables. That takes seconds, and the pool can be
-// the one that the service needs for its own work.
-func (h *handler) lockDatabase(ctx context.Context) (unlock func(), err error) {
-	unlock, err = h.taskLocks.lock(ctx, "find", lockTimeout)
-	if err != nil {
-		return nil, errors.New("other searches are reading the database: try again when they have finished")
-	}
-	return unlock, nil
-}
-
-// permitSearch returns a function that asks Authorize about the page that lists a place.
-//
-// The function runs in the search's goroutines. As in the request's own goroutine, the calls of
-// Authorize do not overlap, and a panic does not end the service.
-func (h *handler) permitSearch(r *request, text string) func(overview.Place) error {
-	var mu sync.Mutex
-	return func(place overview.Place) (err error) {
-		address := string(listURL(place, text))
-		name, _, _ := strings.Cut(address, "?")
-		mu.Lock()
-		defer mu.Unlock()
-		defer func() {
-			if recover() != nil {
-				err = fmt.Errorf("the function Authorize has panicked when asked about the page %q", name)
-			}
-		}()
-		if !h.allowsPage(r, address) {
-			return fmt.Errorf("you are not allowed to search here, because Authorize refuses the page %q", name)
-		}
-		return nil
-	}
 }
 
 // Link returns the URL of the list that shows a place's matches, or "" if the page has none.

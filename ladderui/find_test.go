@@ -164,7 +164,7 @@ func TestFindSearchesOnlyAllowedQueues(t *testing.T) {
 	s.publish("nowhere", "account 17")
 	s.until(func(r *ops.Report) bool { return *r.Parking.Ready == 1 })
 	const failed, parked = "1 failed in mailer", "1 parked for destination nowhere"
-	const refusal = `: you are not allowed to search here, because Authorize refuses the page "messages"`
+	const refusal = `: not searched, because Authorize does not allow you the page "messages"`
 	parking := s.operator.Ladder().ParkingQueue()
 
 	answer := s.findAs(allowPages("failed", "parked"), "text=account+17")
@@ -202,7 +202,7 @@ func TestFindSearchesOnlyAllowedNotes(t *testing.T) {
 	})
 
 	answer := s.findAs(allowPages("history"), "text=teapot")
-	contains(t, answer, "2 notes in the history", "held keys: you are not allowed", `the page "retrying"`)
+	contains(t, answer, "2 notes in the history", "held keys: not searched", `the page "retrying"`)
 	assert.NotRegexp(t, `waiting for a retry|"teapot" in`, answer)
 
 	answer = s.findAs(allowPages("retrying"), "text=teapot")
@@ -240,6 +240,26 @@ func TestFindSearchesOnlyAllowedTimers(t *testing.T) {
 		assert.NotContains(t, answer, "dunning")
 		assert.Equal(t, s.findAs(authorize, "text=bob:debt"), s.findAs(authorize, "text=ada:debt"))
 	}
+
+	contains(t, s.findAs(only("token", "x"), "text=ada&token=x"), "ada:debt", "ada:rate")
+	assert.NotContains(t, s.findAs(only("only", "mine"), "text=ada&only=mine"), "ada:")
+}
+
+func TestRefusedTimersDoNotCountTowardsTheLimitOfASearch(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	many := make([]timer.Timer, 1002)
+	for i := range many {
+		many[i] = timer.Timer{Destination: "dunning", Key: fmt.Sprint("ada:", i), Delay: time.Hour}
+	}
+	_, err := s.timers.ScheduleMany(testwait.Context(t), s.pool, many)
+	require.NoError(t, err)
+	s.schedule("reminders", "ada:trial")
+
+	answer := s.findAs(only("destination", "reminders"), "text=ada")
+	contains(t, answer, "ada:trial", `the page "timers" for some destinations`)
+	assert.NotContains(t, answer, "the search stopped")
+	contains(t, s.findAs(only("destination", "dunning"), "text=ada"), "the search stopped after 1,000 matches")
 }
 
 // A stalledPool stalls the transactions in which a search reads the tables.
@@ -278,8 +298,9 @@ func TestFindsTakeTurnsAtTheDatabase(t *testing.T) {
 			require.NoError(t, err)
 		}
 	}
+	require.True(t, testwait.Poll(testwait.Limit, func() bool { return db.begun.Load() > 0 }))
 	contains(t, s.get("timers?search=ada"), "ada:trial")
-	assert.LessOrEqual(t, db.begun.Load(), int64(1))
+	assert.Equal(t, int64(1), db.begun.Load())
 
 	resume()
 	for _, answer := range answers {

@@ -68,7 +68,12 @@ var searchedTables = []searchedTable{
 //
 // Search fails only if the database does not answer, or has no timer tables. Any other failure,
 // including the end of ctx during the search, is in the Err of each table that it affects.
-func (internals) Search(ctx context.Context, t *Timers, db DB, text string) ([]timersearch.Table, error) {
+func (i internals) Search(ctx context.Context, t *Timers, db DB, text string) ([]timersearch.Table, error) {
+	return i.SearchIn(ctx, t, db, text, nil)
+}
+
+// SearchIn is like Search, but reads only the rows in the scope.
+func (internals) SearchIn(ctx context.Context, t *Timers, db DB, text string, scope timersearch.Scope) ([]timersearch.Table, error) {
 	var tables []timersearch.Table
 	if _, hasTables := t.store.(postgres); !hasTables { // db can then be nil
 		for _, searched := range searchedTables {
@@ -83,7 +88,11 @@ func (internals) Search(ctx context.Context, t *Timers, db DB, text string) ([]t
 	}
 	const undefinedTable = "42P01"
 	for _, searched := range searchedTables {
-		table, err := t.searchTable(ctx, db, searched, text)
+		destinations, isLimited := scope[searched.name]
+		if isLimited && len(destinations) == 0 {
+			continue
+		}
+		table, err := t.searchTable(ctx, db, searched, text, destinations)
 		isMissing := sqlState(err) == undefinedTable
 		if isMissing && !searched.isOptional {
 			return nil, err
@@ -120,9 +129,9 @@ type foundRow struct {
 	LastError   string `json:"last_error"`
 }
 
-func (t *Timers) searchTable(ctx context.Context, db DB, searched searchedTable, text string) (timersearch.Table, error) {
+func (t *Timers) searchTable(ctx context.Context, db DB, searched searchedTable, text string, destinations []string) (timersearch.Table, error) {
 	table := timersearch.Table{Name: searched.name}
-	statement, args := searched.query(text)
+	statement, args := searched.query(text, destinations)
 	var rows []foundRow
 	err := withSearchTimeout(ctx, db, func(ctx context.Context, db DB) (err error) {
 		rows, err = scanJSON[[]foundRow](t.queryRow(ctx, db, statement, args...))
@@ -222,8 +231,8 @@ func endSearch(ctx context.Context, tx pgx.Tx) {
 }
 
 // searchFormat selects the matches in one table. The format's arguments are the condition of
-// ListOptions.Contains, the due time, the last error, the table, the other conditions, and the
-// limit.
+// ListOptions.Contains, the due time, the last error, the table, the other conditions, the limit,
+// and the condition on the destination.
 //
 // The limit applies before the sort, so that a common text ends the scan early. Due times are
 // clamped as in listDueFormat.
@@ -233,7 +242,7 @@ SELECT coalesce(json_agg(found ORDER BY destination, key), '[]')::text FROM (
         CASE WHEN isfinite(%[2]s) THEN
             (extract(epoch FROM least(greatest(%[2]s, '0001-01-03Z'), '9999-12-29Z')) * 1e6)::bigint
         END AS due_micros
-    FROM ladder.%[4]s WHERE %[1]s OR %[5]s LIMIT %[6]d
+    FROM ladder.%[4]s WHERE %[7]s AND (%[1]s OR %[5]s) LIMIT %[6]d
 ) AS found`
 
 // These conditions take $1 from searchPattern, $2 from longestWord, and the text's size as $3. Only
@@ -259,8 +268,9 @@ func inTextSQL(value string) string {
 var messageIDPart = regexp.MustCompile(`^[0-9A-Fa-f-]+$`)
 
 // query returns the statement that searches the table, and its arguments. The text reaches the
-// server only in ASCII forms, which are valid in any database's encoding.
-func (s searchedTable) query(text string) (string, queryArgs) {
+// server only in ASCII forms, which are valid in any database's encoding. Without destinations, the
+// statement searches all.
+func (s searchedTable) query(text string, destinations []string) (string, queryArgs) {
 	args := queryArgs{searchPattern(text), longestWord(text), len(text)}
 	keyMatches := "false"
 	if checkKey(text) == nil {
@@ -277,7 +287,19 @@ func (s searchedTable) query(text string) (string, queryArgs) {
 		conditions = append(conditions, `strpos(message_id::text, `+id+`) > 0`)
 	}
 	others := strings.Join(conditions, " OR ")
-	return fmt.Sprintf(searchFormat, keyMatches, s.due, s.lastError, s.relation, others, maxSearchRows+1), args
+	inScope := destinationCondition(destinations, &args)
+	return fmt.Sprintf(searchFormat, keyMatches, s.due, s.lastError, s.relation, others, maxSearchRows+1, inScope), args
+}
+
+func destinationCondition(destinations []string, args *queryArgs) string {
+	if len(destinations) == 0 {
+		return "true"
+	}
+	var placeholders []string // not every driver takes an array
+	for _, destination := range destinations {
+		placeholders = append(placeholders, args.add(destination, "text"))
+	}
+	return "destination IN (" + strings.Join(placeholders, ", ") + ")"
 }
 
 // asciiWord matches characters that JSON encoders never escape.

@@ -33,13 +33,9 @@ type Search struct {
 	SearchTimers func(ctx context.Context, text string) ([]timersearch.Table, error)
 	// LockQueue, if set, is called before a queue is read.
 	LockQueue func(ctx context.Context, queue string) (unlock func(), err error)
-	// LockDatabase, if set, is called before the database is read.
-	LockDatabase func(context.Context) (unlock func(), err error)
-	// Permit, if set, returns an error if the user may not search a place, which then becomes a gap.
-	// Only the place's Kind and Name count. Permit is called from several goroutines.
+	// Permit, if set, returns an error if the user may not search a queue or a part of the journal,
+	// which then becomes a gap. Only the place's Kind and Name count. Several goroutines call Permit.
 	Permit func(Place) error
-	// Destinations lists those of the timers and schedules. Set it if Permit and SearchTimers are set.
-	Destinations func(context.Context) ([]string, error)
 	// Progress, if set, is called once a second during a long search, in the goroutine of Run. It
 	// gets the number of finished places and the total. The journal and the database count as one each.
 	Progress func(done, total int)

@@ -1,49 +1,36 @@
 package overview
 
-import (
-	"maps"
-	"slices"
-)
+import "slices"
 
-// An access says in which queues or destinations the user may search one kind of place.
+// An access says of which queues the user may search one part of the journal.
 type access struct {
 	kind    PlaceKind
-	permit  func(Place) error // or nil, which allows all
-	allowed map[string]bool   // the answers so far, by name
-	refusal error             // nil if no name was refused
+	refusal error           // nil if the user may search the whole part
+	allowed map[string]bool // by queue
 }
 
-// accessTo asks about the kind as a whole, and about each name. The names must not depend on the
-// search's text, or a gap would tell that a refused place has that text.
-func (s Search) accessTo(kind PlaceKind, names []string) *access {
-	a := &access{kind: kind, permit: s.Permit, allowed: map[string]bool{}}
-	a.allows("")
-	for _, name := range names {
-		a.allows(name)
+// accessTo asks about the part as a whole, and about each queue. The list of queues must not depend
+// on the search's text, or a gap would tell that a refused queue has that text.
+func (s Search) accessTo(kind PlaceKind, queues []string) *access {
+	a := &access{kind: kind, allowed: map[string]bool{}}
+	if s.Permit == nil {
+		return a
+	}
+	a.refusal = s.Permit(Place{Kind: kind})
+	for _, queue := range queues {
+		if err := s.Permit(Place{Kind: kind, Name: queue}); err != nil {
+			a.refusal = err
+		} else {
+			a.allowed[queue] = true
+		}
 	}
 	return a
 }
 
-func (a *access) allows(name string) bool {
-	if a.permit == nil {
-		return true
-	}
-	if _, asked := a.allowed[name]; !asked {
-		err := a.permit(Place{Kind: a.kind, Name: name})
-		a.allowed[name] = err == nil
-		if err != nil {
-			a.refusal = err
-		}
-	}
-	return a.allowed[name]
-}
+func (a *access) allows(queue string) bool { return a.refusal == nil || a.allowed[queue] }
 
-func (a *access) allowsAny() bool {
-	return a.refusal == nil || slices.Contains(slices.Collect(maps.Values(a.allowed)), true)
-}
-
-// nameIfLimited returns the name for a place that spans several queues. That is "", unless a link
-// without a queue would lead to a refused list.
+// nameIfLimited returns the queue after a refusal, so that a place's link opens an allowed list.
+// Otherwise it returns "", which stands for all queues.
 func (a *access) nameIfLimited(queue string) string {
 	if a.refusal == nil {
 		return ""
@@ -51,18 +38,17 @@ func (a *access) nameIfLimited(queue string) string {
 	return queue
 }
 
-// withGap takes the places that were allowed, and adds a gap for the others. The gap has no names,
-// because the user may not know the destinations or the queues.
+// withGap takes the places that were allowed, and adds a gap for the others.
 func (a *access) withGap(places []Place) []Place {
 	if a.refusal == nil {
 		return places
 	}
-	title := placeTitles[a.kind]
-	if a.allowsAny() {
-		title += ", in part"
+	gap := placeTitles[a.kind] + ": " + describeError(a.refusal)
+	if len(a.allowed) > 0 {
+		gap += " for some queues"
 	}
 	places = slices.DeleteFunc(places, func(p Place) bool { return p.Matches == 0 && p.isWhole() })
-	return append(places, Place{Kind: a.kind, Gap: title + ": " + describeError(a.refusal)})
+	return append(places, Place{Kind: a.kind, Gap: gap})
 }
 
 // permittedScans returns the scans that the user may run, and one gap for all others.

@@ -15,52 +15,15 @@ func (s Search) searchTimers(ctx context.Context) (answer Answer, err error) {
 		answer.NotSearched = []string{"No database is configured, so timers and schedules were not searched."}
 		return answer, nil
 	}
-	answer.Places, err = s.searchTables(ctx)
-	if err != nil {
-		answer.Places = []Place{{Kind: Timers, Gap: "timers and schedules: " + describeError(err)}}
-	}
-	return answer, err
-}
-
-// searchTables returns the places that the user may see, and gaps for the others.
-func (s Search) searchTables(ctx context.Context) ([]Place, error) {
-	if s.LockDatabase != nil {
-		unlock, err := s.LockDatabase(ctx)
-		if err != nil {
-			return nil, err
-		}
-		defer unlock()
-	}
-	var destinations []string
-	if s.Permit != nil {
-		destinations, _ = s.Destinations(ctx) // a missing one is asked about if it has a match
-	}
-	timers := s.accessTo(Timers, destinations)
-	schedules := s.accessTo(Schedules, destinations)
-	if !timers.allowsAny() && !schedules.allowsAny() {
-		return slices.Concat(timers.withGap(nil), schedules.withGap(nil)), nil
-	}
 	tables, err := s.SearchTimers(ctx, s.Text)
 	if err != nil {
-		return nil, err
+		answer.Places = []Place{{Kind: Timers, Gap: "timers and schedules: " + describeError(err)}}
+		return answer, err
 	}
-	var inTimers, inSchedules []Place
 	for _, table := range tables {
-		if table.Name == timersearch.Schedules {
-			inSchedules = s.placesOf(allowedPart(table, schedules))
-		} else { // the lists of timers include the outbox
-			inTimers = append(inTimers, s.placesOf(allowedPart(table, timers))...)
-		}
+		answer.Places = append(answer.Places, s.placesOf(table)...)
 	}
-	return slices.Concat(timers.withGap(inTimers), schedules.withGap(inSchedules)), nil
-}
-
-func allowedPart(table timersearch.Table, a *access) timersearch.Table {
-	table.Rows = slices.DeleteFunc(table.Rows, func(r timersearch.Row) bool { return !a.allows(r.Destination) })
-	if a.refusal != nil {
-		table.IsCut = false // it would tell of refused matches, and the refusal is a gap already
-	}
-	return table
+	return answer, nil
 }
 
 // placesOf returns a place for each destination with matches, and one for the table's gap.

@@ -11,6 +11,10 @@ const (
 	Schedules = "schedules"
 )
 
+// A Scope maps the names of tables to the only destinations that are searched in them. A table that
+// the Scope lacks is searched whole.
+type Scope map[string][]string
+
 // A Table has the matches in one table.
 type Table struct {
 	Name string
