@@ -31,7 +31,7 @@ func TestDelayOf(t *testing.T) {
 						delay.Message(m, delay.Until(due))
 					}
 					time.Sleep(later)
-					found, _, err := delayOf(m.Metadata)
+					found, err := delayOf(m.Metadata)
 					require.NoError(t, err)
 					left := max(time.Until(due), 0)
 					assert.GreaterOrEqual(t, found, left)
@@ -50,12 +50,12 @@ func TestDelayOf(t *testing.T) {
 		{"2001-02-03T04:05:06Z", "1m", "0s"},
 		{"0001-01-01T00:00:00Z", "0s", "0s"},
 	} {
-		found, _, err := delayOf(message.Metadata{delay.DelayedUntilKey: c.until, delay.DelayedForKey: c.duration})
+		found, err := delayOf(message.Metadata{delay.DelayedUntilKey: c.until, delay.DelayedForKey: c.duration})
 		require.NoError(t, err)
 		assert.Equal(t, c.want, found.String())
 	}
 	for key, value := range map[string]string{delay.DelayedUntilKey: "tomorrow", delay.DelayedForKey: "5"} {
-		_, _, err := delayOf(message.Metadata{key: value})
+		_, err := delayOf(message.Metadata{key: value})
 		require.ErrorIs(t, err, ladder.ErrInvalidMessage)
 		require.ErrorContains(t, err, key+` "`+value+`"`)
 	}
@@ -107,10 +107,11 @@ func TestOnlyADurationIsLoggedAsRounded(t *testing.T) {
 		connection := &ladder.Connection{Logger: slog.New(slog.NewTextHandler(&log, nil))}
 		p := Publisher{b.PublisherWith(ladder.PublisherConfig{Connection: connection})}
 		m := message.NewMessage("17", nil)
-		delay.Message(m, delay.For(time.Minute))
-		b.Advance(time.Minute + 900*time.Millisecond)
+		due := time.Now().Add(200 * time.Millisecond)
+		b.Advance(time.Microsecond) // a real clock does not stand still
+		delay.Message(m, delay.Until(due))
 		require.NoError(t, p.Publish("mail", m))
-		assert.Empty(t, log.String(), "the rest of a long delay")
+		assert.Empty(t, log.String(), "an instant")
 		delay.Message(m, delay.For(50*time.Millisecond))
 		require.NoError(t, p.Publish("mail", m))
 		assert.Contains(t, log.String(), `given="delay 50ms"`)

@@ -47,7 +47,7 @@ func NewPublisher(l *ladder.Ladder, config ladder.PublisherConfig) (*Publisher, 
 // message that a handler passes on.
 func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	for _, m := range messages {
-		wait, isRest, err := delayOf(m.Metadata)
+		wait, err := delayOf(m.Metadata)
 		if err != nil {
 			return fmt.Errorf("%w, of message %s", err, m.UUID)
 		}
@@ -56,18 +56,17 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 			headers[key] = value
 		}
 		msg := amqp.Publishing{MessageId: m.UUID, Headers: headers, Body: m.Payload}
-		if err := p.publish(context.WithoutCancel(m.Context()), topic, wait, isRest, msg); err != nil {
+		if err := p.publish(context.WithoutCancel(m.Context()), topic, wait, msg); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (p *Publisher) publish(ctx context.Context, topic string, wait time.Duration, isRest bool, msg amqp.Publishing) error {
-	// PublishDelayed logs a short delay, which is no mistake if it comes from an instant. delay.Until
-	// also writes a duration, which can be under a millisecond.
-	isInstant := isRest || wait < time.Millisecond
-	if wait > 0 && isInstant {
+func (p *Publisher) publish(ctx context.Context, topic string, wait time.Duration, msg amqp.Publishing) error {
+	// A wait with a fraction of a millisecond was computed from an instant. It can be short in a correct
+	// program, and PublishDelayed would log that.
+	if wait%time.Millisecond != 0 {
 		return p.publisher.PublishAt(ctx, topic, time.Now().Add(wait), msg)
 	}
 	return p.publisher.PublishDelayed(ctx, topic, wait, msg)
@@ -79,29 +78,27 @@ func (p *Publisher) Close() error { return p.publisher.Close(context.Background(
 // delayOf returns the delay in a message's metadata, which can hold both a due time and a duration.
 // Neither is exact: the due time is truncated to seconds, and part of the duration has already
 // passed. The due time plus a second is never too early, and neither is the full duration from now,
-// so delayOf uses the earlier of these two. isRest reports whether that is the due time.
-func delayOf(metadata message.Metadata) (wait time.Duration, isRest bool, err error) {
+// so delayOf uses the earlier of these two.
+func delayOf(metadata message.Metadata) (time.Duration, error) {
 	until := metadata.Get(delay.DelayedUntilKey)
 	duration := metadata.Get(delay.DelayedForKey)
 	if until == "" && duration == "" {
-		return 0, false, nil
+		return 0, nil
 	}
-	wait = time.Duration(1<<63 - 1)
+	wait := time.Duration(1<<63 - 1)
 	if until != "" {
 		instant, err := time.Parse(time.RFC3339, until)
 		if err != nil {
-			return 0, false, fmt.Errorf("%w: metadata %s %q: must be a time in RFC 3339 format", ladder.ErrInvalidMessage, delay.DelayedUntilKey, until)
+			return 0, fmt.Errorf("%w: metadata %s %q: must be a time in RFC 3339 format", ladder.ErrInvalidMessage, delay.DelayedUntilKey, until)
 		}
 		wait = time.Until(instant.Add(time.Second))
-		isRest = true
 	}
 	if duration != "" {
 		d, err := time.ParseDuration(duration)
 		if err != nil {
-			return 0, false, fmt.Errorf("%w: metadata %s %q: must be a duration, such as 1m30s", ladder.ErrInvalidMessage, delay.DelayedForKey, duration)
+			return 0, fmt.Errorf("%w: metadata %s %q: must be a duration, such as 1m30s", ladder.ErrInvalidMessage, delay.DelayedForKey, duration)
 		}
-		isRest = wait < d
 		wait = min(wait, d)
 	}
-	return max(wait, 0), isRest, nil
+	return max(wait, 0), nil
 }
