@@ -59,11 +59,13 @@ func (c *Client) awaitConnection(ctx context.Context, setup Setup) (*connection,
 	}
 }
 
-// These errors say what a message has waited for on a connection that is open.
+var errSetupPending = session.NotConnected(errors.New("the connection is being set up"))
+
+// These errors say what a caller has waited for on an open connection. Like ErrBacklog, they leave
+// out the text of the error that they wrap.
 var (
-	errSetupPending   = errors.New("the connection is being set up")
-	errDeclaring      = fmt.Errorf("%w, and is still declaring the ladder's queues, exchanges and bindings", errSetupPending)
-	errOpeningChannel = fmt.Errorf("%w, and is still opening a channel", errSetupPending)
+	errDeclaring      = fmt.Errorf("ladder: still declaring the ladder's queues, exchanges and bindings%.0w", errSetupPending)
+	errOpeningChannel = fmt.Errorf("ladder: still opening a channel%.0w", errSetupPending)
 )
 
 // whyNotSetUp returns nil if the setup has succeeded.
@@ -109,7 +111,7 @@ func (c *Client) Send(ctx context.Context, m *Message) error {
 		if !retry {
 			return err
 		}
-		// The reason for a retry says more than what the retry has waited for.
+		// Keep the error that caused a retry, because it explains more than the later timeout.
 		retryMetBacklog := m.Attempts != 0 && errors.Is(err, ErrBacklog)
 		keepLast := last != nil && (retryMetBacklog || errors.Is(err, errSetupPending))
 		if err != nil && !keepLast {
