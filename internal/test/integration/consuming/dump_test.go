@@ -64,14 +64,15 @@ func (d *dumper) Published(_ context.Context, e ladder.PublishEvent) { dump(d, "
 func (d *dumper) Handled(_ context.Context, e ladder.HandleEvent)    { dump(d, string(e.Outcome), e) }
 func (d *dumper) ConnectionUp(e ladder.ConnectionEvent)              { dump(d, "connection up", e) }
 func (d *dumper) ConnectionLost(e ladder.ConnectionEvent)            { dump(d, "connection lost", e) }
-func (d *dumper) ConnectionClosed(e ladder.ConnectionEvent)          { dump(d, "connection closed", e) }
+func (d *dumper) ConnectionClosed(e ladder.ConnectionEvent)          { dump(d, "closed", e) }
 func (d *dumper) Blocked(e ladder.ConnectionEvent)                   { dump(d, "blocked", e) }
 func (d *dumper) Unblocked(e ladder.ConnectionEvent)                 { dump(d, "unblocked", e) }
 func (d *dumper) HoldBackBegan(e ladder.HoldBackEvent)               { dump(d, "hold began", e) }
 func (d *dumper) HoldBackEnded(e ladder.HoldBackEvent)               { dump(d, "hold ended", e) }
 func (d *dumper) KeyHoldBegan(e ladder.HoldBackEvent)                { dump(d, "key's hold began", e) }
-func (d *dumper) KeyHoldEnded(e ladder.HoldBackEvent)                { dump(d, "key's hold ended", e) }
-func (d *dumper) NotesDropped(e ladder.JournalEvent)                 { dump(d, "notes dropped", e) }
+
+func (d *dumper) KeyHoldEnded(e ladder.HoldBackEvent) { dump(d, "key's hold ended", e) }
+func (d *dumper) NotesDropped(e ladder.JournalEvent)  { dump(d, "notes dropped", e) }
 
 func (d *dumper) connection(url string) *ladder.Connection {
 	c := fixture.Patient(url)
@@ -101,7 +102,7 @@ func TestDeliveriesAndEventsAreSafeToPrint(t *testing.T) {
 		d.dumpError("Ack", delivery.Ack(false))
 		_, err := json.Marshal(delivery)
 		assert.NoError(t, err)
-		assert.True(t, reflect.DeepEqual(delivery, new(*delivery)), "a copy is equal")
+		assert.True(t, reflect.DeepEqual(delivery, new(*delivery)), "a function as the Acknowledger would make a copy unequal")
 		if delivery.Attempt == 1 {
 			return ladder.UnavailableFor(assert.AnError, time.Millisecond)
 		}
