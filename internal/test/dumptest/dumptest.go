@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Exposed returns the paths from a value to the secrets, and to state that goroutines share. Such
@@ -57,6 +58,9 @@ func (w *walker) walk(path string, v reflect.Value) {
 }
 
 func (w *walker) walkStruct(path string, v reflect.Value) {
+	if v.Type() == reflect.TypeFor[time.Time]() {
+		return // another goroutine may be loading time.Local
+	}
 	for field := range v.Type().Fields() {
 		if slices.Contains([]string{"sync", "sync/atomic"}, field.Type.PkgPath()) {
 			w.exposed = append(w.exposed, path+" is shared state")
