@@ -115,12 +115,20 @@ func (s *Session) getChannel() (*pooledChannel, error) {
 	if idle := s.idle.pop(); idle != nil && !idle.IsClosed() && !s.Closed() {
 		return idle, nil
 	}
+	began := time.Now()
 	opened, err := s.conn.Channel()
 	if err != nil {
 		return nil, fmt.Errorf("open channel: %w", err)
 	}
+	if took := time.Since(began); s.RoundTrip() == 0 || took < s.RoundTrip() {
+		s.roundTrip.Store(int64(took))
+	}
 	return &pooledChannel{Channel: opened, closed: opened.NotifyClose(make(chan *amqp.Error, 1))}, nil
 }
+
+// RoundTrip estimates the time to the broker and back, as the shortest time that opening a channel
+// has taken. It is 0 before the first channel.
+func (s *Session) RoundTrip() time.Duration { return time.Duration(s.roundTrip.Load()) }
 
 func (ic *idleChannels) pop() *pooledChannel {
 	ic.mu.Lock()

@@ -38,6 +38,7 @@ type Session struct {
 	slots       channelSlots
 	idle        idleChannels
 	reconnector *Reconnector // nil if no Reconnector owns the session
+	roundTrip   atomic.Int64 // see RoundTrip
 
 	lazySetups  atomic.Int32 // the setups whose left-out bindings are not all renewed yet
 	mayFailOver bool         // see idleTimeouts.withOtherNode

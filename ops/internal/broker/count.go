@@ -26,21 +26,42 @@ func DeclarePassively(ctx context.Context, sess *session.Session, queue string) 
 	err = sess.Do(ctx, func(ch *amqp.Channel) (err error) {
 		roundTrip := time.Since(start) // the time that opening the channel took
 		state, err = ch.QueueDeclarePassive(queue, true, false, false, false, nil)
-		late = time.Since(start)-roundTrip >= max(session.CountTimeout, roundTrip+session.CountTimeout/2)
+		late = isLate(time.Since(start)-roundTrip, roundTrip)
 		return err
 	})
 	return state, late, err
 }
 
+// isLate reports whether a reply took so long that the broker may have given up on the queue.
+func isLate(took, roundTrip time.Duration) bool {
+	return took >= max(session.CountTimeout, roundTrip+session.CountTimeout/2)
+}
+
 // Count returns a queue's message and consumer counts. It retries a late reply of zeros, which a
 // busy quorum queue can cause. If all attempts end that way, it returns ErrUncounted.
+//
+// The first attempt reuses a channel, and so takes one round trip. The others measure the round
+// trip anew, because the network may have become slower.
 func Count(ctx context.Context, sess *session.Session, queue string) (amqp.Queue, error) {
+	ask := declareOnIdleChannel
 	for range MaxCountAttempts {
-		if state, late, err := DeclarePassively(ctx, sess, queue); err != nil || !late || state.Messages+state.Consumers > 0 {
+		if state, late, err := ask(ctx, sess, queue); err != nil || !late || state.Messages+state.Consumers > 0 {
 			return state, err
 		}
+		ask = DeclarePassively
 	}
 	return amqp.Queue{}, ErrUncounted
+}
+
+// declareOnIdleChannel is like [DeclarePassively], but leaves its channel open for the next call.
+func declareOnIdleChannel(ctx context.Context, sess *session.Session, queue string) (state amqp.Queue, late bool, err error) {
+	err = sess.Pipeline(ctx, func(ch *amqp.Channel, _ bool) (err error) {
+		asked := time.Now()
+		state, err = ch.QueueDeclarePassive(queue, true, false, false, false, nil)
+		late = isLate(time.Since(asked), sess.RoundTrip())
+		return err
+	})
+	return state, late, err
 }
 
 // DepthOf returns the number of ready messages that a passive declaration reports.

@@ -209,7 +209,7 @@ func (l *Level) HasOtherReader(ctx context.Context) bool { return l.awaitConsume
 // Peek returns the first message of a queue, and leaves it there. It finds nothing while another
 // client is reading, because the two could swap their messages.
 func Peek(ctx context.Context, s *session.Session, queue string) (first amqp.Delivery, found bool, err error) {
-	if state, _, _ := broker.DeclarePassively(ctx, s, queue); state.Consumers > 0 {
+	if state, _ := broker.Count(ctx, s, queue); state.Consumers > 0 {
 		return first, false, nil
 	}
 	err = s.Call(ctx, func() (err error) {

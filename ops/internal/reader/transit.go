@@ -83,9 +83,14 @@ func (t *Transit) Await(ctx context.Context, k int) error {
 
 // measureGrowth returns how many more messages the levels have gained than publishers explain.
 func (t *Transit) measureGrowth(ctx context.Context, highest int) (growth int) {
+	counted := broker.CountAll(ctx, t.Session, t.Levels[:highest+1])
 	for k := 0; k <= highest && ctx.Err() == nil; k++ {
 		level := &t.watched[k]
-		state, err := broker.Count(ctx, t.Session, t.Levels[k]) // reading reports other errors
+		var err error
+		state, ok := counted[t.Levels[k]]
+		if !ok {
+			state, err = broker.Count(ctx, t.Session, t.Levels[k]) // reading reports other errors
+		}
 		level.uncounted = errors.Is(err, broker.ErrUncounted)
 		if level.uncounted {
 			growth += minBurst

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
@@ -25,12 +23,17 @@ type Depths struct {
 	OutOfTime     bool             // the caller's budget has run out, which says nothing about the broker
 }
 
+// hasEnded reports whether no more queues are counted.
+func (d *Depths) hasEnded() bool { return d.Aborted || d.OutOfTime }
+
 // ReadDepths counts the ready messages in the ladder's queues, in the queues for failed messages,
 // and in sibling ladders. A sibling has the same name, but another unit or number of levels.
 func ReadDepths(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot) error {
 	unknown, fullest := s.selectFailedQueuesToCount()
-	for _, name := range append(broker.QueueNames(broker.TopologyWithParking(client.Ladder)), unknown...) {
-		state, err := countQueue(ctx, client, sess, s, name)
+	required := append(broker.QueueNames(broker.TopologyWithParking(client.Ladder)), unknown...)
+	counter := newCounter(ctx, client, sess, s, required)
+	for _, name := range required {
+		state, err := counter.count(ctx, name)
 		refused, ok := broker.AsRefusal(err)
 		switch {
 		case err == nil:
@@ -60,6 +63,10 @@ func ReadDepths(ctx context.Context, client *broker.Client, sess *session.Sessio
 		return err
 	}
 	err := readHoldingDepths(ctx, client, sess, s)
+	if s.Depths.Aborted {
+		// A graceful close would wait until the broker has asked each silent queue of a batch.
+		sess.Drop(broker.ErrUncounted)
+	}
 	slices.Sort(s.Depths.Uncounted)
 	if s.Depths.OutOfTime {
 		s.Unchecked = append(s.Unchecked, uncheckedOutOfTime)
@@ -72,8 +79,9 @@ func ReadDepths(ctx context.Context, client *broker.Client, sess *session.Sessio
 // refreshDepths counts the queues' messages by AMQP, because the statistics may be stale. It stops
 // at the first missing permission, so that the broker does not log an error for every queue.
 func refreshDepths(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, names []string) error {
+	counter := newCounter(ctx, client, sess, s, names)
 	for _, name := range names {
-		state, err := countQueue(ctx, client, sess, s, name)
+		state, err := counter.count(ctx, name)
 		switch refused, ok := broker.AsRefusal(err); {
 		case err == nil:
 			s.Depths.Ready[name] = int64(state.Messages)
@@ -85,51 +93,6 @@ func refreshDepths(ctx context.Context, client *broker.Client, sess *session.Ses
 		}
 	}
 	return nil
-}
-
-// countQueue returns a queue's message and consumer counts, or ErrUncounted. RabbitMQ reports 0
-// messages for a quorum queue that does not answer, so a doubtful 0 also gives ErrUncounted.
-func countQueue(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
-	state, err := countWithTimeout(ctx, client, sess, s, queue)
-	if err == nil && state.Messages == 0 && s.mayHideMessages(queue) {
-		err = broker.ErrUncounted
-	}
-	if err == nil && state.Consumers > 0 {
-		s.Depths.WithConsumers = append(s.Depths.WithConsumers, queue)
-	}
-	if errors.Is(err, broker.ErrUncounted) && !slices.Contains(s.Depths.Uncounted, queue) {
-		s.Depths.Uncounted = append(s.Depths.Uncounted, queue)
-	}
-	return state, err
-}
-
-// countWithTimeout declares a queue passively. It returns ErrUncounted if the queue has no leader
-// or does not answer in time.
-func countWithTimeout(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, queue string) (amqp.Queue, error) {
-	quorum := s.Quorum[queue]
-	lacksLeader := len(quorum.Members) > 0 && quorum.Leader == ""
-	if s.Depths.Aborted || s.Depths.OutOfTime || lacksLeader {
-		return amqp.Queue{}, broker.ErrUncounted
-	}
-	// A call to a classic queue on a frozen node blocks until the cluster drops that node. Wait
-	// only half a DialTimeout, because the management API may already have cost a full DialTimeout.
-	limited, cancel := context.WithTimeout(ctx, stepTimeout(ctx, client))
-	defer cancel()
-	for range broker.MaxCountAttempts {
-		state, late, err := broker.DeclarePassively(limited, sess, queue)
-		if limited.Err() != nil && ctx.Err() == nil {
-			break
-		}
-		if err != nil || !late || state.Messages > 0 {
-			return state, err
-		}
-	}
-	if s.Depths.OutOfTime = deadline.Remaining(ctx) < time.Second; s.Depths.OutOfTime {
-		return amqp.Queue{}, broker.ErrUncounted
-	}
-	s.Depths.TimedOut = append(s.Depths.TimedOut, queue)
-	s.Depths.Aborted = len(s.Depths.TimedOut) >= broker.MaxTimedOutQueues || limited.Err() != nil // the timeout ends the session
-	return amqp.Queue{}, broker.ErrUncounted
 }
 
 // mayHideMessages reports whether a queue that AMQP shows as empty may have messages. If a member

@@ -75,8 +75,9 @@ func readHoldingDepths(ctx context.Context, client *broker.Client, sess *session
 func countHoldingQueues(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, names ...string) (found []string, err error) {
 	// Before RabbitMQ 4.4, publishers do not use the holding queues, so a consumer does no harm.
 	used := version.SupportsDeliveryTime(sess.Version()) || version.SupportsDeliveryTime(s.Broker.Version)
+	counter := newCounter(ctx, client, sess, s, names)
 	for _, name := range names {
-		state, err := countQueue(ctx, client, sess, s, name)
+		state, err := counter.count(ctx, name)
 		switch refused, ok := broker.AsRefusal(err); {
 		case err == nil:
 			s.Depths.Ready[name] = int64(state.Messages)

@@ -183,14 +183,16 @@ func countSibling(ctx context.Context, client *broker.Client, sess *session.Sess
 	if sibling.Orphan {
 		return
 	}
-	parking, err := countQueue(ctx, client, sess, s, sibling.Ladder.ParkingQueue())
+	levels := broker.LevelsOf(sibling.Ladder)
+	counter := newCounter(ctx, client, sess, s, append(levels, sibling.Ladder.ParkingQueue()))
+	parking, err := counter.count(ctx, sibling.Ladder.ParkingQueue())
 	if err != nil {
 		return
 	}
 	sibling.Parked = new(int64(parking.Messages))
 	waiting := s.HeldMessages(sibling.Ladder) + s.Ladders.EntryMessages[sibling.Ladder.String()]
-	for k := range sibling.Ladder.Config().Levels {
-		level, err := countQueue(ctx, client, sess, s, sibling.Ladder.Level(k))
+	for _, name := range levels {
+		level, err := counter.count(ctx, name)
 		if err != nil {
 			return
 		}

@@ -1,0 +1,103 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/session"
+)
+
+const (
+	// countBatchSize is how many queues CountAll asks for in one round trip. The broker answers them
+	// one by one, and the last answer must not be late.
+	countBatchSize = 64
+	// countBatchTimeout is how long CountAll waits for a batch, apart from its round trips.
+	countBatchTimeout = time.Second
+	// minBatchChannels is the least channel limit at which a session can do without the channel of
+	// a batch that hangs.
+	minBatchChannels = 8
+)
+
+// CountAll returns the message and consumer counts of many queues, by name. It takes one round trip
+// for each batch, on one channel.
+//
+// The result has only answers that are beyond doubt. CountAll gives up at the first refusal or
+// silence, but never ends the session. The caller can therefore ask for the other queues singly,
+// and learn what is wrong with them.
+func CountAll(ctx context.Context, sess *session.Session, queues []string) map[string]amqp.Queue {
+	counted := map[string]amqp.Queue{}
+	if limit, _ := sess.ChannelLimit(); limit < minBatchChannels {
+		return counted
+	}
+	isCounted := func(name string) bool {
+		_, ok := counted[name]
+		return ok
+	}
+	for batch := range slices.Chunk(queues, countBatchSize) {
+		// One slow queue makes the answers behind its own late too, so ask again for those.
+		for left := slices.Clone(batch); len(left) > 0; left = slices.DeleteFunc(left, isCounted) {
+			answers, err := countBatch(ctx, sess, slices.Clone(left))
+			for _, state := range answers {
+				counted[state.Name] = state
+			}
+			if err != nil || !slices.ContainsFunc(left, isCounted) {
+				return counted
+			}
+		}
+	}
+	return counted
+}
+
+// countBatch returns the clear answers that arrive in time. The calls for the others go on until
+// the broker answers them or the session ends.
+func countBatch(ctx context.Context, sess *session.Session, queues []string) (inTime []amqp.Queue, err error) {
+	ctx, cancel := context.WithTimeout(ctx, countBatchTimeout+2*sess.RoundTrip())
+	defer cancel()
+	answers := make(chan amqp.Queue, len(queues))
+	done := make(chan error, 1)
+	go func() {
+		done <- sess.PipelineBestEffort(ctx, func(ch *amqp.Channel, _ bool) error {
+			return declareTogether(ch, queues, sess.RoundTrip(), answers)
+		})
+	}()
+	select {
+	case err = <-done:
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	for range len(answers) {
+		inTime = append(inTime, <-answers)
+	}
+	return inTime, err
+}
+
+// declareTogether sends on answers all but the doubtful zeros. Each answer names its queue.
+func declareTogether(ch *amqp.Channel, queues []string, roundTrip time.Duration, answers chan<- amqp.Queue) error {
+	asked := time.Now()
+	return Overlap(queues, func(name string) error {
+		state, err := ch.QueueDeclarePassive(name, true, false, false, false, nil)
+		isDoubtful := state.Messages == 0 && isLate(time.Since(asked), roundTrip)
+		if err == nil && !isDoubtful {
+			answers <- state
+		}
+		return err
+	})
+}
+
+// Overlap makes a call for each queue at once, so that calls on one channel share a round trip. It
+// returns one of their errors. The calls get each other's answers and errors, so they must all be of
+// one kind. amqp091-go does not promise that calls may overlap, so the tests of CountAll check that.
+func Overlap(queues []string, call func(queue string) error) error {
+	errs := make([]error, len(queues))
+	var calls sync.WaitGroup
+	for i, name := range queues {
+		calls.Go(func() { errs[i] = call(name) })
+	}
+	calls.Wait()
+	return cmp.Or(errs...)
+}
