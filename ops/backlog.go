@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
-	"strings"
+	"sync"
 	"time"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
 // A Backlog is the recent history of a queue's length, from the broker's statistics.
@@ -44,9 +44,6 @@ type Backlog struct {
 const (
 	rateSampleInterval = 5 * time.Second // the shortest that the broker offers
 	rateWindow         = 30 * time.Second
-	// maxPatternBytes limits a regular expression for queue names. From 4.2.8 on, RabbitMQ accepts
-	// at most 1,024 bytes.
-	maxPatternBytes = 1000
 )
 
 // Backlogs returns the recent history of the named queues. The age argument says how far back to
@@ -64,21 +61,34 @@ func (o *Operator) Backlogs(ctx context.Context, age time.Duration, queues ...st
 	if age > 10*time.Minute {
 		step = time.Minute
 	}
-	all := map[string]Backlog{}
-	for _, pattern := range patternsFor(queues) {
-		long, err := o.client.Management.Courses(ctx, o.client.VHost, pattern, age.Truncate(step), step)
-		if err != nil {
-			return nil, err
-		}
-		short, err := o.client.Management.Courses(ctx, o.client.VHost, pattern, rateWindow+rateSampleInterval, rateSampleInterval)
-		if err != nil {
-			return nil, err
-		}
-		for _, past := range long {
-			i := slices.IndexFunc(short, func(c management.Course) bool { return c.Name == past.Name })
-			if i >= 0 && len(past.Messages) > 0 {
-				all[past.Name] = newBacklog(past, short[i], step)
+	var mu sync.Mutex
+	list := func(into map[string]management.Course, pattern string, age, step time.Duration) func() error {
+		return func() error {
+			listed, err := o.client.Management.Courses(ctx, o.client.VHost, pattern, age, step)
+			mu.Lock()
+			defer mu.Unlock()
+			for _, c := range listed {
+				into[c.Name] = c
 			}
+			return err
+		}
+	}
+	long := map[string]management.Course{}
+	short := map[string]management.Course{}
+	var calls []func() error
+	for _, pattern := range broker.ExactPatterns(queues) {
+		calls = append(calls,
+			list(long, pattern, age.Truncate(step), step),
+			list(short, pattern, rateWindow+rateSampleInterval, rateSampleInterval),
+		)
+	}
+	if err := broker.Concurrently(calls); err != nil {
+		return nil, err
+	}
+	all := map[string]Backlog{}
+	for name, past := range long {
+		if recent, ok := short[name]; ok && len(past.Messages) > 0 {
+			all[name] = newBacklog(past, recent, step)
 		}
 	}
 	return all, nil
@@ -139,18 +149,4 @@ func changePerSecond(points []management.Point, startMillis int64) float64 {
 	const millisPerSecond = 1000
 	elapsedMillis := max(1, last.At-first.At)
 	return millisPerSecond * float64(last.N-first.N) / float64(elapsedMillis)
-}
-
-// patternsFor returns regular expressions that together match exactly these names.
-func patternsFor(names []string) (patterns []string) {
-	for _, name := range names {
-		quoted := regexp.QuoteMeta(strings.ToValidUTF8(name, "\uFFFD"))
-		last := len(patterns) - 1
-		if last >= 0 && len(patterns[last])+len(quoted) < maxPatternBytes {
-			patterns[last] += "|" + quoted
-		} else {
-			patterns = append(patterns, quoted)
-		}
-	}
-	return mapSlice(patterns, func(names string) string { return "^(" + names + ")$" })
 }

@@ -53,6 +53,7 @@ type Client struct {
 	accepted   atomic.Bool
 
 	lastTimeout *atomic.Pointer[cachedTimeout]
+	size        *brokerSize
 
 	mustListExchanges atomic.Bool // set once a GET of a single exchange has failed with status 500
 }
@@ -92,6 +93,7 @@ func New(config Config) (*Client, error) {
 		accept:      config.Accept,
 		acceptLock:  make(chan struct{}, 1),
 		lastTimeout: new(atomic.Pointer[cachedTimeout]),
+		size:        new(brokerSize),
 	}
 	c.password, _ = u.User.Password()
 	if c.timeout == 0 {
@@ -204,7 +206,15 @@ func (c *Client) ensureAccepted(ctx context.Context) error {
 	if c.accepted.Load() {
 		return nil
 	}
-	unchecked := &Client{
+	err := c.accept(ctx, c.Unchecked())
+	c.accepted.Store(err == nil)
+	return err
+}
+
+// Unchecked returns a client that shares c's connections, but skips Config.Accept. Use it only
+// where an answer from the wrong cluster does no harm.
+func (c *Client) Unchecked() *Client {
+	return &Client{
 		baseURL:     c.baseURL,
 		redactURL:   c.redactURL,
 		user:        c.user,
@@ -212,10 +222,8 @@ func (c *Client) ensureAccepted(ctx context.Context) error {
 		timeout:     c.timeout,
 		http:        c.http,
 		lastTimeout: c.lastTimeout,
+		size:        c.size,
 	}
-	err := c.accept(ctx, unchecked)
-	c.accepted.Store(err == nil)
-	return err
 }
 
 // request makes a request without calling Config.Accept, and returns the response's header.

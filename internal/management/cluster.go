@@ -23,7 +23,15 @@ const overviewPath = "/api/overview"
 
 // Overview returns the overview of the cluster.
 func (c *Client) Overview(ctx context.Context) (Overview, error) {
-	return get[Overview](ctx, c, overviewPath, needsManagement)
+	type withTotals struct {
+		Overview
+		Totals objectTotals `json:"object_totals"`
+	}
+	answer, err := get[withTotals](ctx, c, overviewPath, needsManagement)
+	if err == nil {
+		c.size.hasFewObjects.Store(answer.Totals.areFew())
+	}
+	return answer.Overview, err
 }
 
 // A FeatureFlag is a feature flag of the cluster.

@@ -199,34 +199,6 @@ func (c *Client) ExchangeArguments(ctx context.Context, vhost, pattern string) (
 	return arguments, err
 }
 
-// A Binding routes messages from the exchange Source to Destination.
-type Binding struct {
-	Source      string `json:"source"`
-	Destination string `json:"destination"`
-	// DestinationType is "queue" or "exchange".
-	DestinationType string     `json:"destination_type"`
-	Key             string     `json:"routing_key"`
-	Arguments       Definition `json:"arguments"`
-}
-
-// BindingsFrom lists the bindings whose source is the given exchange.
-func (c *Client) BindingsFrom(ctx context.Context, vhost, exchange string) ([]Binding, error) {
-	path, err := objectPath("exchanges", vhost, exchange)
-	if err != nil {
-		return nil, err
-	}
-	return get[[]Binding](ctx, c, path+"/bindings/source", needsManagement)
-}
-
-// BindingsTo lists a queue's bindings, including the binding from the default exchange.
-func (c *Client) BindingsTo(ctx context.Context, vhost, queue string) ([]Binding, error) {
-	path, err := objectPath("queues", vhost, queue)
-	if err != nil {
-		return nil, err
-	}
-	return get[[]Binding](ctx, c, path+"/bindings", needsManagement)
-}
-
 // A Policy is a policy or an operator policy.
 type Policy struct {
 	Name string `json:"name"`

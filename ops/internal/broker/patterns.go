@@ -49,3 +49,22 @@ func AnyPrefix(patterns ...string) string {
 
 // MatchNothing matches no name.
 const MatchNothing = "^$"
+
+// MaxPatternBytes limits a name filter of the management API, as RabbitMQ does from 4.2.8 on.
+const MaxPatternBytes = 1024
+
+// ExactPatterns returns name filters that together match exactly these names. Each has at most
+// MaxPatternBytes.
+func ExactPatterns(names []string) (patterns []string) {
+	const begin, end = "^(", ")$"
+	for _, name := range names {
+		quoted := regexp.QuoteMeta(strings.ToValidUTF8(name, "\uFFFD"))
+		last := len(patterns) - 1
+		if last >= 0 && len(patterns[last])+len("|"+quoted) <= MaxPatternBytes {
+			patterns[last] = strings.TrimSuffix(patterns[last], end) + "|" + quoted + end
+		} else {
+			patterns = append(patterns, begin+quoted+end)
+		}
+	}
+	return patterns
+}

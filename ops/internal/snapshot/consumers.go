@@ -105,7 +105,7 @@ func findQueues(ctx context.Context, client *broker.Client, s *Snapshot, wanted 
 		return found, nil
 	}
 	pattern := broker.AnyPrefix(unlisted...)
-	if len(pattern) > maxPatternBytes {
+	if len(pattern) > broker.MaxPatternBytes {
 		pattern = "."
 	}
 	listed, err := listQueues(ctx, client, s, pattern)

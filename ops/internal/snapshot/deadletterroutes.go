@@ -3,6 +3,8 @@ package snapshot
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"sync"
 
 	"github.com/rabbitladder/ladder/internal/management"
@@ -46,16 +48,6 @@ func readDeadLetterRoutes(ctx context.Context, client *broker.Client, s *Snapsho
 			continue
 		}
 		routes.Queues[q.Name] = DeadLetteringQueue{Exchange: name}
-		calls = append(calls, func() error {
-			sources, err := client.Management.BindingsTo(ctx, client.VHost, q.Name)
-			mu.Lock()
-			defer mu.Unlock()
-			routes.Queues[q.Name] = DeadLetteringQueue{name, sources}
-			if errors.Is(err, management.ErrNotFound) {
-				return nil
-			}
-			return err
-		})
 		if _, seen := routes.Exchanges[name]; seen || name == "" {
 			continue
 		}
@@ -68,11 +60,18 @@ func readDeadLetterRoutes(ctx context.Context, client *broker.Client, s *Snapsho
 			return err
 		})
 	}
-	err := broker.Concurrently(calls)
-	if err == nil {
-		s.DeadLetterRoutes = routes
+	if err := broker.Concurrently(calls); err != nil {
+		return err
 	}
-	return err
+	sources, err := fetchBindingsTo(ctx, client, slices.Collect(maps.Keys(routes.Queues)))
+	if err != nil {
+		return err
+	}
+	for name, q := range routes.Queues {
+		routes.Queues[name] = DeadLetteringQueue{q.Exchange, sources[name]}
+	}
+	s.DeadLetterRoutes = routes
+	return nil
 }
 
 // DeadLetterTargets describes dead-lettering through the default exchange. A consumer's queue then

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
@@ -43,8 +42,7 @@ func readDestinations(ctx context.Context, client *broker.Client, s *Snapshot) e
 			names[b.Destination] = true
 		}
 	}
-	queues := slices.Collect(maps.Keys(names))
-	return broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), queues))
+	return readQueues(ctx, client, s, slices.Collect(maps.Keys(names)))
 }
 
 // fetchExchange returns an exchange and its outgoing bindings. A missing exchange is not an error.

@@ -134,7 +134,7 @@ func readEntryTargets(ctx context.Context, client *broker.Client, s *Snapshot, e
 			queues = append(queues, queue)
 		}
 	}
-	return broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), queues))
+	return readQueues(ctx, client, s, queues)
 }
 
 // BoundTarget returns the target queue that an entry exchange has a binding to, or "".

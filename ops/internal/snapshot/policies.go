@@ -26,12 +26,13 @@ func (p Policies) Known() bool { return p.Regular != nil }
 
 // ReadPolicies reads the policies and the operator policies.
 func ReadPolicies(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	var operators []management.Policy
+	var operatorsErr error
+	var wg sync.WaitGroup
+	wg.Go(func() { operators, operatorsErr = client.Management.OperatorPolicies(ctx, client.VHost) })
 	policies, err := client.Management.Policies(ctx, client.VHost)
-	if err != nil {
-		return err
-	}
-	operators, err := client.Management.OperatorPolicies(ctx, client.VHost)
-	if err != nil {
+	wg.Wait()
+	if err := cmp.Or(err, operatorsErr); err != nil {
 		return err
 	}
 	s.Policies.Regular = policy.NewList("policy", policies, s.Broker.Version)

@@ -66,9 +66,6 @@ func quorumQueues(ctx context.Context, client *broker.Client, s *Snapshot) (map[
 	return queues, err
 }
 
-// maxPatternBytes is the limit of RabbitMQ 4.3.6 for a name filter, in bytes (measured).
-const maxPatternBytes = 1024
-
 var ladderOrFailed = regexp.MustCompile(broker.SizePattern + `|\.failed$`)
 
 // QueuePattern returns a name filter for the management API. It matches at least the given queues,
@@ -84,7 +81,7 @@ func QueuePattern(client *broker.Client, queues []string) string {
 			patterns = append(patterns, "^"+regexp.QuoteMeta(name)+"$")
 		}
 	}
-	if pattern := strings.Join(patterns, "|"); len(pattern) <= maxPatternBytes {
+	if pattern := strings.Join(patterns, "|"); len(pattern) <= broker.MaxPatternBytes {
 		return pattern
 	}
 	return "."

@@ -31,46 +31,6 @@ func readTopology(ctx context.Context, client *broker.Client, s *Snapshot) error
 	return broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), broker.QueueNames(t)))
 }
 
-// ReadQueueFuncs returns one function per name. Each reads its queue, if it exists, into s.Queue.
-func ReadQueueFuncs(ctx context.Context, client *broker.Client, s *Snapshot, mu *sync.Mutex, names []string) []func() error {
-	calls := make([]func() error, len(names))
-	for i, name := range names {
-		calls[i] = func() error {
-			found, err := client.Management.Queue(ctx, client.VHost, name)
-			if errors.Is(err, management.ErrNotFound) {
-				return nil
-			}
-			if err != nil {
-				return err
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			s.Queue[name] = s.withTotals(found)
-			return nil
-		}
-	}
-	return calls
-}
-
-// readBindings reads the outgoing bindings of exchanges. It skips missing exchanges.
-func readBindings(ctx context.Context, client *broker.Client, s *Snapshot, exchanges []string) error {
-	var mu sync.Mutex
-	var calls []func() error
-	for _, name := range exchanges {
-		calls = append(calls, func() error {
-			onward, err := client.Management.BindingsFrom(ctx, client.VHost, name)
-			if errors.Is(err, management.ErrNotFound) {
-				return nil
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			s.Bindings[name] = onward
-			return err
-		})
-	}
-	return broker.Concurrently(calls)
-}
-
 // BindingOf converts a binding from the management API to a [ladder.Binding].
 func BindingOf(b management.Binding) ladder.Binding {
 	return ladder.Binding{Source: b.Source, Destination: b.Destination, Target: ladder.BindingTarget(b.DestinationType), Key: b.Key}
