@@ -72,12 +72,19 @@ func (c *Client) HasJournal(ctx context.Context) (exists bool, err error) {
 	return exists, err
 }
 
+// seemsToHaveJournal asks the management API without the proof that the API belongs to our broker.
+// If another broker's API shows a journal that we lack, reading reports the missing stream.
+func (c *Client) seemsToHaveJournal(ctx context.Context) bool {
+	q, err := c.Management.Unchecked().Queue(ctx, c.VHost, c.Ladder.JournalStream())
+	return err == nil && q.Type == "stream"
+}
+
 // ReadJournal calls f with a reader of the journal. ReadJournal tries one URL after the other,
 // because only a node with a replica can deliver a stream's messages.
 func (c *Client) ReadJournal(ctx context.Context, f func(*journal.Reader) error) (err error) {
 	name := c.Ladder.JournalStream()
 	// Ask the API first, because the broker logs an error if we subscribe to a missing stream.
-	if c.Management != nil {
+	if c.Management != nil && !c.seemsToHaveJournal(ctx) {
 		if exists, err := c.HasJournal(ctx); err == nil && !exists {
 			return ErrNoStream
 		}

@@ -1,12 +1,14 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -24,24 +26,46 @@ const propagationDelay = 2 * time.Second
 // different clusters. It looks for our AMQP connection in the API. If the connection is not listed,
 // RequireSameCluster declares a temporary queue and looks for that queue.
 func (c *Client) RequireSameCluster(ctx context.Context, api *management.Client) error {
-	overview, err := api.Overview(ctx)
-	if err != nil {
-		return err
-	}
+	// Connect while the overview is on its way, and stop connecting if the API fails.
+	connecting, stop := context.WithCancel(ctx)
+	defer stop()
+	fetchOverview := sync.OnceValues(func() (management.Overview, error) {
+		overview, err := api.Overview(ctx)
+		if err != nil {
+			stop()
+		}
+		return overview, err
+	})
+	go fetchOverview() //nolint:errcheck // later calls return the same error
+
 	var user string
-	var shown bool
-	if err := c.WithSession(ctx, func(s *session.Session) error {
+	var isShown bool
+	var probeErr error
+	err := c.WithSession(connecting, func(s *session.Session) error {
+		overview, err := fetchOverview()
+		if err != nil {
+			return err
+		}
 		ours, theirs := s.Cluster(), overview.ClusterName
 		if areDifferentClusters(ours, theirs) {
 			return fmt.Errorf("%w: ManagementURL %s belongs to cluster %q, but the AMQP URL to cluster %q", ladder.ErrInvalidConfig, api, theirs, ours)
 		}
 		user = s.User
-		shown = showsAddress(ctx, api, s)
+		if isShown = showsAddress(ctx, api, s); !isShown {
+			isShown, probeErr = c.probeWholeCluster(ctx, api, s)
+		}
 		return nil
-	}); err != nil || shown {
-		return err
+	})
+	if _, apiErr := fetchOverview(); apiErr != nil || err != nil {
+		return cmp.Or(apiErr, err)
 	}
-	if c.isOtherBroker(ctx, api, user) && ctx.Err() == nil {
+	// Connections are only the fallback, because they are weaker evidence: other clients connect
+	// too, and an overloaded broker lists connections late.
+	if _, refused := AsRefusal(probeErr); refused && user != "" && !c.mayUseToken() {
+		isShown, probeErr = c.tracksOurConnections(ctx, api, user)
+	}
+	isOtherBroker := probeErr == nil && !isShown
+	if isOtherBroker && ctx.Err() == nil {
 		return fmt.Errorf("%w: ManagementURL %s belongs to another broker than the AMQP URL", ladder.ErrInvalidConfig, api)
 	}
 	return context.Cause(ctx)
@@ -64,22 +88,22 @@ func showsAddress(ctx context.Context, api *management.Client, s *session.Sessio
 	return slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, s.LocalAddr()+" ") })
 }
 
-// isOtherBroker reports whether the API fails to show a queue that we declare by AMQP. If the user
-// lacks permission to declare queues, the test uses new connections instead.
-func (c *Client) isOtherBroker(ctx context.Context, api *management.Client, user string) bool {
+var errNodeDown = errors.New("a node is down")
+
+// probeWholeCluster declares a queue on s, and reports whether the API shows that queue. After an
+// error, such as a missing permission, nothing is proven.
+func (c *Client) probeWholeCluster(ctx context.Context, api *management.Client, s *session.Session) (shown bool, err error) {
 	nodes, _ := api.Nodes(ctx)
 	if slices.ContainsFunc(nodes, func(n management.Node) bool { return !n.Running }) {
-		return false // our AMQP node may be partitioned from the API's node
+		return false, errNodeDown // our AMQP node may be partitioned from the API's node
 	}
-	limited, cancel := context.WithTimeout(ctx, 2*propagationDelay)
+	ctx, cancel := context.WithTimeout(ctx, 2*propagationDelay)
 	defer cancel()
-	shown, err := c.showsProbeQueue(limited, api, propagationDelay)
-	// Connections are only the fallback, because they are weaker evidence: other clients connect
-	// too, and an overloaded broker lists connections late.
-	if _, refused := AsRefusal(err); refused && user != "" && !c.mayUseToken() {
-		shown, err = c.tracksOurConnections(ctx, api, user)
+	probe, err := c.declareProbeQueue(ctx, s)
+	if err != nil {
+		return false, err
 	}
-	return err == nil && !shown
+	return c.awaitQueue(ctx, api, probe, propagationDelay)
 }
 
 // mayUseToken reports whether the password can be a JSON web token. The broker then takes the
@@ -128,27 +152,28 @@ func (c *Client) tracksOneConnection(ctx context.Context, api *management.Client
 
 // RequireSameBroker succeeds only if the management API provably belongs to the AMQP URL's broker.
 func (c *Client) RequireSameBroker(ctx context.Context) error {
-	if shown, err := c.showsProbeQueue(ctx, c.Management, 5*propagationDelay); shown || err != nil {
+	var shown bool
+	err := c.withProbeQueue(ctx, func(probe string) (err error) {
+		shown, err = c.awaitQueue(ctx, c.Management, probe, 5*propagationDelay)
+		return err
+	})
+	if shown || err != nil {
 		return err
 	}
 	return fmt.Errorf("%w: ManagementURL %s belongs to another broker: it does not show a queue that was declared through AMQP", ladder.ErrInvalidConfig, c.Management)
 }
 
-// showsProbeQueue declares a queue by AMQP, and reports whether the API shows that queue in time.
-func (c *Client) showsProbeQueue(ctx context.Context, api *management.Client, within time.Duration) (shown bool, err error) {
-	err = c.withProbeQueue(ctx, func(probe string) error {
-		for range within / SettleDelay {
-			if _, err := api.Queue(ctx, c.VHost, probe); !errors.Is(err, management.ErrNotFound) {
-				shown = err == nil
-				return err
-			}
-			if err := await.Sleep(ctx, SettleDelay); err != nil {
-				return err
-			}
+// awaitQueue reports whether the API shows a queue in time.
+func (c *Client) awaitQueue(ctx context.Context, api *management.Client, queue string, within time.Duration) (shown bool, err error) {
+	for range within / SettleDelay {
+		if _, err := api.Queue(ctx, c.VHost, queue); !errors.Is(err, management.ErrNotFound) {
+			return err == nil, err
 		}
-		return nil
-	})
-	return shown, err
+		if err := await.Sleep(ctx, SettleDelay); err != nil {
+			return false, err
+		}
+	}
+	return false, nil
 }
 
 // SharesVHost reports whether two clients use the same virtual host of the same broker. A broker
@@ -178,14 +203,24 @@ func (c *Client) SharesVHost(ctx context.Context, other *Client) (same bool, err
 
 // withProbeQueue calls f with the name of a queue that exists until f returns.
 func (c *Client) withProbeQueue(ctx context.Context, f func(probe string) error) error {
-	probe := c.Ladder.String() + ".probe-" + strings.ToLower(rand.Text())
 	return c.WithSession(ctx, func(s *session.Session) error {
-		if err := s.Do(ctx, func(ch *amqp.Channel) error {
-			_, err := ch.QueueDeclare(probe, false, true, true, false, amqp.Table{"x-queue-type": string(ladder.Classic)})
+		probe, err := c.declareProbeQueue(ctx, s)
+		if err != nil {
 			return err
-		}); err != nil {
-			return WrapError(ctx, "declare queue "+probe, err)
 		}
 		return f(probe)
 	})
+}
+
+// declareProbeQueue declares a queue with a random name, which exists until s is closed.
+func (c *Client) declareProbeQueue(ctx context.Context, s *session.Session) (name string, err error) {
+	name = c.Ladder.String() + ".probe-" + strings.ToLower(rand.Text())
+	err = s.Pipeline(ctx, func(ch *amqp.Channel, _ bool) error {
+		_, err := ch.QueueDeclare(name, false, true, true, false, amqp.Table{"x-queue-type": string(ladder.Classic)})
+		return err
+	})
+	if err != nil {
+		return "", WrapError(ctx, "declare queue "+name, err)
+	}
+	return name, nil
 }
