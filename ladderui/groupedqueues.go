@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -114,6 +115,8 @@ func (h *handler) scanQueues(r *request, queues map[*groupedQueue]queueVersion) 
 	var wg sync.WaitGroup
 	readers := make(chan struct{}, maxConcurrentScans)
 	began := time.Now()
+	o, closeConnections := inside.Of(h.Operator).ReusingConnections(r.Context(), h.Operator)
+	defer closeConnections()
 	for g, version := range queues {
 		wg.Go(func() {
 			readers <- struct{}{}
@@ -124,7 +127,7 @@ func (h *handler) scanQueues(r *request, queues map[*groupedQueue]queueVersion) 
 				return
 			}
 			var fresh cachedGroups
-			if fresh, g.Queue.Err = h.scanAndGroup(r.Context(), g.Queue, version); g.Queue.Err == nil {
+			if fresh, g.Queue.Err = h.scanAndGroup(r.Context(), o, g.Queue, version); g.Queue.Err == nil {
 				g.setGroups(fresh)
 			}
 		})
@@ -188,7 +191,7 @@ func (g *groupedQueue) setGroups(r cachedGroups) {
 
 // scanAndGroup scans a queue and caches its groups. If another request scans the queue while
 // scanAndGroup waits for the lock, scanAndGroup returns that request's result.
-func (h *handler) scanAndGroup(ctx context.Context, q queue, version queueVersion) (cachedGroups, error) {
+func (h *handler) scanAndGroup(ctx context.Context, o *ops.Operator, q queue, version queueVersion) (cachedGroups, error) {
 	asked := time.Now()
 	unlock, err := h.queueLocks.lock(ctx, q.Name, 5*shortLockTimeout)
 	if err != nil {
@@ -198,7 +201,6 @@ func (h *handler) scanAndGroup(ctx context.Context, q queue, version queueVersio
 	if last := h.groupCache.get(q.Name); last.scannedAt.After(asked) {
 		return last, nil
 	}
-	o := h.Operator
 	if q.ParkingLadder != nil {
 		o = o.For(q.ParkingLadder)
 	}

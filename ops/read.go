@@ -196,20 +196,20 @@ func listMessages[T any](ctx context.Context, o *Operator, queue string, limit i
 // maxListBytes limits the total size of the bodies in a list, because the whole list is in memory.
 const maxListBytes = 64 << 20
 
-// readQueue opens a connection, calls f with a reader of a queue that is not a level, and requeues
-// the messages that f kept. It sets result.Shared if another client may have hidden messages.
+// readQueue connects, calls f with a reader of a queue that is not a level, and requeues the
+// messages that f kept. It sets result.Shared if another client may have hidden messages.
 func (o *Operator) readQueue(ctx context.Context, queue string, result *Result, f func(*reader.Reader) error) error {
-	return o.client.WithSession(ctx, func(s *session.Session) error {
+	return o.client.WithReusableSession(ctx, func(s *session.Session) (back bool, err error) {
 		limit, err := o.checkReadable(ctx, s, queue)
 		if err != nil {
-			return err
+			return false, err
 		}
 		if limit != nil && !o.takesAll {
 			// An empty queue has nothing to lose. It is not read, because a message could arrive.
 			if state, err := broker.Count(ctx, s, queue); err == nil && state.Messages+state.Consumers == 0 {
-				return nil
+				return true, nil
 			}
-			return fmt.Errorf("%w, or replay all messages, without a filter or a new destination", limit.err())
+			return false, fmt.Errorf("%w, or replay all messages, without a filter or a new destination", limit.err())
 		}
 		r := &reader.Reader{
 			Session: s,
@@ -222,7 +222,6 @@ func (o *Operator) readQueue(ctx context.Context, queue string, result *Result, 
 		if r.Limit == 0 {
 			r.MaxWait = reader.ContentionTimeout
 		}
-		back := false
 		defer func() { // makes sure that the broker receives all acknowledgements, even if f panics
 			r.Abandon(ctx)
 			if !back || !r.ReadOnly {
@@ -239,6 +238,6 @@ func (o *Operator) readQueue(ctx context.Context, queue string, result *Result, 
 		if result.Kept > 0 || err != nil {
 			limit.warn(result)
 		}
-		return o.explainReadError(ctx, queue, err)
+		return back, o.explainReadError(ctx, queue, err)
 	})
 }

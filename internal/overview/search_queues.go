@@ -156,12 +156,14 @@ func (s Search) runScans(ctx context.Context, scans []*queueScan, progress *sear
 	slices.SortStableFunc(full, func(a, b *queueScan) int { return cmp.Compare(a.expected, b.expected) })
 	progress.queues.Store(int64(len(scans)))
 	progress.isPlanned.Store(true)
+	o, closeConnections := inside.Of(s.Operator).ReusingConnections(ctx, s.Operator)
+	defer closeConnections()
 	slots := make(chan struct{}, concurrentScans)
 	var wg sync.WaitGroup
 	for _, scan := range slices.Concat(full, empty) {
 		slots <- struct{}{}
 		wg.Go(func() {
-			if why := s.lockAndScan(ctx, scan); why != "" {
+			if why := s.lockAndScan(ctx, o, scan); why != "" {
 				scan.Gap = scan.Name + ": " + why
 			}
 			progress.done.Add(1)
@@ -172,7 +174,7 @@ func (s Search) runScans(ctx context.Context, scans []*queueScan, progress *sear
 }
 
 // lockAndScan returns why the queue was not searched whole, or "".
-func (s Search) lockAndScan(ctx context.Context, scan *queueScan) string {
+func (s Search) lockAndScan(ctx context.Context, o *ops.Operator, scan *queueScan) string {
 	if scan.isUncounted { // reading could block
 		return "the queue has no leader, or does not answer"
 	}
@@ -186,7 +188,7 @@ func (s Search) lockAndScan(ctx context.Context, scan *queueScan) string {
 		}
 		defer unlock()
 	}
-	return scan.run(ctx, s.Operator)
+	return scan.run(ctx, o)
 }
 
 const outOfTime = "the search ran out of time"

@@ -16,7 +16,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// A Client has a ladder and the settings for reaching its broker. It keeps no AMQP connection open.
+// A Client has a ladder and the settings for reaching its broker. Without a Pool, it keeps no AMQP
+// connection open.
 type Client struct {
 	Ladder       *ladder.Ladder
 	Format       Format
@@ -28,6 +29,7 @@ type Client struct {
 	// StatisticsWait is how long an operation waits for the broker to refresh its statistics. It is
 	// [MaxStatisticsAge], except in tests.
 	StatisticsWait time.Duration
+	Pool           *Pool // can be nil
 }
 
 // Internals are the unexported parts of package ladder that operators need.
@@ -38,18 +40,6 @@ const MaxStatisticsAge = 15 * time.Second
 
 // SettleDelay is how long to wait for messages that are in transit between two queues.
 const SettleDelay = 500 * time.Millisecond
-
-// WithSession calls f with a session, which is closed afterwards.
-func (c *Client) WithSession(ctx context.Context, f func(*session.Session) error) (err error) {
-	s, err := session.Open(ctx, c.Session, c.Logger)
-	if err != nil {
-		return WithContextCause(ctx, err)
-	}
-	// The close is deferred because f can call a user's function that panics. Closing the
-	// connection requeues the unacknowledged messages.
-	defer func() { err = errors.Join(err, s.Close(context.WithoutCancel(ctx))) }()
-	return WithContextCause(ctx, s.ExplainTimeout(f(s)))
-}
 
 // CanContinueWithoutAPI reports whether an operation can continue with AMQP alone after an error of
 // the management API.
