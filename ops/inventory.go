@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
@@ -15,6 +17,8 @@ type inventory struct {
 	Report *Report
 	// Stopped is the queue of stopped messages, or nil if it does not exist.
 	Stopped *FailedQueue
+	// Empty has the queues that are known to have no messages, not even with another reader.
+	Empty map[string]bool
 	// WrongNames are the names in Config.FailedQueues that no queue has.
 	WrongNames []string
 	// WithoutFailedQueue has the queues that receive retries, and so have a Consumer, but have no
@@ -29,13 +33,22 @@ type inventory struct {
 func (o *Operator) takeInventory(ctx context.Context) (inventory, error) {
 	s := snapshot.New()
 	s.Failed.IgnoreCounts = true
-	report, err := o.glance(ctx, s)
+	l := o.client.Ladder
+	var empty map[string]bool
+	report, err := o.glance(ctx, s, func(ctx context.Context, client *broker.Client, sess *session.Session, s *snapshot.Snapshot) error {
+		if err := snapshot.ReadDepths(ctx, client, sess, s); err != nil {
+			return err
+		}
+		failed := mapSlice(s.Failed.Queues, func(q snapshot.FailedQueue) string { return q.Queue })
+		empty = snapshot.FindEmpty(ctx, client, sess, s, append(failed, l.ParkingQueue(), l.StoppedQueue()))
+		return nil
+	})
 	if err != nil || report.FailedQueues == nil {
 		return inventory{Report: report}, err
 	}
-	l := o.client.Ladder
 	found := inventory{
 		Report:            report,
+		Empty:             empty,
 		WrongNames:        s.Failed.WrongNames,
 		OtherLadders:      s.OtherLadders(l),
 		OtherFailedQueues: s.UnrelatedFailedQueues(),

@@ -42,8 +42,12 @@ func (s Search) searchQueues(ctx context.Context, progress *searchProgress) (Ans
 	}
 
 	scans, refused := s.permittedScans(s.planScans(report, found.Stopped))
-	s.addStatistics(ctx, scans)
-	s.runScans(ctx, scans, progress)
+	isEmpty := func(scan *queueScan) bool { return found.Empty[scan.Name] && scan.expected == 0 }
+	toRead := slices.DeleteFunc(slices.Clone(scans), isEmpty)
+	progress.queues.Store(int64(len(scans)))
+	progress.done.Add(int64(len(scans) - len(toRead)))
+	s.addStatistics(ctx, toRead)
+	s.runScans(ctx, toRead, progress)
 
 	answer := Answer{Places: refused, NotSearched: describeOthers(found.OtherLadders, found.OtherFailedQueues)}
 	for _, scan := range scans {
@@ -154,7 +158,6 @@ func (s Search) runScans(ctx context.Context, scans []*queueScan, progress *sear
 		}
 	}
 	slices.SortStableFunc(full, func(a, b *queueScan) int { return cmp.Compare(a.expected, b.expected) })
-	progress.queues.Store(int64(len(scans)))
 	progress.isPlanned.Store(true)
 	o, closeConnections := inside.Of(s.Operator).ReusingConnections(ctx, s.Operator)
 	defer closeConnections()
