@@ -13,6 +13,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -58,9 +59,8 @@ func (c *failedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 			truncated, err = c.print(out, flags, list)
 			return err
 		},
-		summarize: func(o *ops.Operator) error {
-			return printQueueGroups(ctx, flags, stdio.out, o, consumerQueueOf(*c.Queue))
-		},
+		describe:  overview.FailedMessage,
+		summarize: func(s listSummary) error { return s.printFailed(ctx, *c.Queue) },
 	}.run(flags, parsed, stdio)
 	if err == nil && truncated {
 		printProse(stdio.err, `Long reasons are cut: "ladder failed show QUEUE ID" shows a message in full.`)

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"io"
 	"slices"
 	"sync"
 	"time"
@@ -11,7 +10,6 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/overview"
-	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -89,38 +87,4 @@ func (g *messageGroups) ofFailedQueues(r *ops.Report) map[string][]overview.Grou
 		all[q.Queue] = g.byQueue[q.Queue]
 	}
 	return all
-}
-
-// printQueueGroups prints the groups of a consumer's failed queue, or of the parking queue if the
-// name is empty. They only add to a list, so it prints nothing if the queue can't be read in full.
-func printQueueGroups(ctx context.Context, flags *ladderFlags, out io.Writer, o *ops.Operator, queue string) error {
-	ctx, cancel := context.WithTimeout(ctx, flags.shortTimeout())
-	defer cancel()
-	report, err := o.Survey(ctx)
-	if err != nil {
-		return nil // the list itself has succeeded
-	}
-	if queue == "" {
-		groups := readGroups(ctx, o, report, parkingQueueOf(report)).byQueue[report.Parking.Queue]
-		return printGroups(out, "destination", groups, func(g overview.Group, _ string) []string {
-			return []string{overview.BindingHint(g.Label, report)}
-		})
-	}
-	groups := readGroups(ctx, o, report, nonEmptyFailedQueues(report, queue)).byQueue[ladder.FailedQueue(queue)]
-	return printGroups(out, "reason", groups, func(g overview.Group, label string) []string {
-		return []string{describeValues(label, g.Values)}
-	})
-}
-
-func printGroups(out io.Writer, kind string, groups []overview.Group, notes func(g overview.Group, label string) []string) error {
-	columns := []column{
-		{title: "all messages by " + kind, minWidth: reasonColumn.minWidth},
-		countColumn("messages", 0),
-		{title: "first", minor: 1},
-		{title: "last", minor: 2},
-	}
-	cells := func(g overview.Group) []any {
-		return []any{reasonCell(g.Label), humanize.Number(g.Messages), timeIfKnown(g.First), timeIfKnown(g.Last)}
-	}
-	return printLargest(out, columns, groups, cells, notes)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -42,7 +43,9 @@ type queueList[T any] struct {
 	scan       func(*ops.Operator, func(T) (more bool)) (ops.Scan, error)
 	matches    func(filter, T) bool
 	print      func(io.Writer, iter.Seq[T]) error
-	summarize  func(*ops.Operator) error // prints the groups below a list on a terminal
+	// describe and summarize are nil if a terminal gets no groups below the list.
+	describe  func(T) overview.Message
+	summarize func(listSummary) error
 }
 
 func (l queueList[T]) run(flags *ladderFlags, parsed *kong.Context, stdio streams) error {
@@ -69,12 +72,18 @@ func (l queueList[T]) runWith(filter filter, flags *ladderFlags, parsed *kong.Co
 	}
 	var seen ops.Scan
 	listed := 0
+	isForPerson := isTerminal(stdio.out) && !flags.isForProgram()
+	wantsSummary := isForPerson && !l.isFiltered && l.summarize != nil
+	groups := overview.GroupSet{}
 	err = printList(stdio.out, l.print, func(yield func(T) bool) (err error) {
 		seen, err = l.scan(reader, func(message T) bool {
 			if !l.matches(filter, message) {
 				return true
 			}
 			listed++
+			if wantsSummary {
+				groups.Add(l.describe(message))
+			}
 			return yield(message) && listed < limit
 		})
 		return err
@@ -86,10 +95,8 @@ func (l queueList[T]) runWith(filter filter, flags *ladderFlags, parsed *kong.Co
 	if err := filter.unsearchable.err(); err != nil {
 		printProse(stdio.err, err.Error())
 	}
-	isForPerson := isTerminal(stdio.out) && !flags.isForProgram()
-	canSummarize := !l.isFiltered && !seen.Shared && listed > 0
-	if isForPerson && canSummarize {
-		return l.summarize(o)
+	if wantsSummary && !seen.Shared && listed > 0 {
+		return l.summarize(listSummary{flags: flags, stdio: stdio, operator: o, seen: seen, listed: groups})
 	}
 	mayHaveMissedSome := seen.Shared && listed < limit
 	return flags.failIfIncomplete(mayHaveMissedSome || filter.unsearchable.count > 0)

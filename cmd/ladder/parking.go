@@ -11,6 +11,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -86,7 +87,8 @@ func (c *parkingListCommand) Run(ctx context.Context, flags *ladderFlags, parsed
 		matches:    c.matches,
 		scan:       func(o *ops.Operator, f func(ops.Parked) bool) (ops.Scan, error) { return o.ScanParked(ctx, f) },
 		print:      func(out io.Writer, list iter.Seq[ops.Parked]) error { return c.print(out, flags, list) },
-		summarize:  func(o *ops.Operator) error { return printQueueGroups(ctx, flags, stdio.out, o, "") },
+		describe:   overview.ParkedMessage,
+		summarize:  func(s listSummary) error { return s.printParked(ctx) },
 	}.run(flags, parsed, stdio)
 	return c.reportUnknownDestination(stdio.err, err)
 }

@@ -42,7 +42,6 @@ func (c *stoppedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed
 		print: func(out io.Writer, list iter.Seq[ops.Delayed]) error {
 			return printDelayed(out, flags, list, emptyText)
 		},
-		summarize: func(*ops.Operator) error { return nil },
 	}.runWith(selection.filter, flags, parsed, stdio)
 	selection.reportMisses(stdio.err, err)
 	return err

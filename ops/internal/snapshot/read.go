@@ -96,15 +96,7 @@ func readFromAMQP(ctx context.Context, client *broker.Client, sess *session.Sess
 func ReadSummary(ctx context.Context, client *broker.Client, s *Snapshot) (stuck map[string]int64, err error) {
 	ctx, cancel := withAPIBudget(ctx)
 	defer cancel()
-	if err := ReadOverview(ctx, client, s); err != nil {
-		return nil, err
-	}
-	delivery := client.Ladder.DeliveryExchange()
-	s.Bindings[delivery], err = client.Management.BindingsFrom(ctx, client.VHost, delivery)
-	if err != nil && !errors.Is(err, management.ErrNotFound) {
-		return nil, err
-	}
-	if err := followDelivery(ctx, client, s); err != nil {
+	if err := s.RunSteps(ctx, client, ReadOverview, readDelivery); err != nil {
 		return nil, err
 	}
 	parking := client.Ladder.ParkingQueue()
@@ -136,6 +128,22 @@ func ReadSummary(ctx context.Context, client *broker.Client, s *Snapshot) (stuck
 	stuck, unchecked := s.StuckDeadLetters(client.Ladder, NoCause)
 	s.Unchecked = append(s.Unchecked, unchecked...)
 	return stuck, err
+}
+
+// ReadRoutes reads only which queues are bound to which destinations, from the management API.
+func ReadRoutes(ctx context.Context, client *broker.Client) (*Snapshot, error) {
+	s := New()
+	err := s.RunSteps(ctx, client, ReadOverview, readDelivery, listLadders, readDestinations, readConsumerQueues)
+	s.UsedAPI = err == nil
+	return s, err
+}
+
+// readDelivery reads the bindings of the delivery exchange.
+func readDelivery(ctx context.Context, client *broker.Client, s *Snapshot) error {
+	if err := readBindings(ctx, client, s, []string{client.Ladder.DeliveryExchange()}); err != nil {
+		return err
+	}
+	return followDelivery(ctx, client, s)
 }
 
 // A Step fills a part of a snapshot. It can use the results of earlier steps.
