@@ -29,6 +29,8 @@ type dashboard struct {
 	StatsErr  error
 
 	StoppedNotes []string
+	// MayBeSlow is true if a longer timeout could fill in missing counts.
+	MayBeSlow bool
 
 	stats        map[string]ops.Backlog
 	failedQueues []ops.FailedQueue
@@ -88,6 +90,7 @@ func (h *handler) newDashboard(r *request, report *ops.Report, waitForExtras fun
 	b.extras = waitForExtras()
 	b.Overview = overview.New(report, b.Journal, b.stats, only)
 	b.StoppedNotes = overview.StoppedNotes(h.Operator.Ladder(), report)
+	b.MayBeSlow = len(report.Uncounted) > 0 || hasFinding(report, ops.ManagementUnreachable)
 	b.Rows = newQueueRows(b.Queues)
 	if d := b.Journal; d != nil {
 		failures := d.Failures(b.Period.start(d.At))

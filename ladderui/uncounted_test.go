@@ -27,7 +27,7 @@ func TestSilentQueuesAreNeitherEmptyNorRead(t *testing.T) {
 	assert.Nil(t, overview.CountFailed(report))
 	assert.Nil(t, overview.CountParked(report))
 	assert.True(t, newWaitingSummary(report).IsLowerBound)
-	assert.Contains(t, newWaitingSummary(report).StuckWarning, "could not be counted: 3")
+	assert.Contains(t, newWaitingSummary(report).StuckWarning, "could not be counted: 3. If the broker is only slow or far away, raise --timeout")
 	all := h.groupQueues(&request{Request: httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)}, h.queues(report, true), nil)
 	require.Len(t, all, 2)
 	for _, s := range all {

@@ -66,6 +66,7 @@ func stuckWarning(report *ops.Report) string {
 	}
 	if n := int64(len(report.Uncounted)); n > 0 {
 		b.WriteString("Queues whose messages could not be counted: " + humanize.Optional(&n) + ". ")
+		b.WriteString("If the broker is only slow or far away, raise --timeout, or DialTimeout in a program. ")
 	}
 	if stuck > 0 {
 		b.WriteString("Due messages do not leave their levels: " + humanize.Optional(&stuck) + " stuck. ")
