@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
+	"github.com/alecthomas/kong"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/rabbitladder/ladder/internal/inside"
@@ -39,9 +41,15 @@ Examples:
   ladder find trial:42 -o json`
 }
 
-func (c *findCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+func (c *findCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	flags.Timeout = cmp.Or(flags.Timeout, defaultTimeout)
-	search := overview.Search{Text: c.Text, Timeout: flags.Timeout}
+	repeated := repeatServerFlags(parsed)
+	search := overview.Search{
+		Text:          c.Text,
+		Timeout:       flags.Timeout,
+		BrokerFlags:   repeated.broker,
+		DatabaseFlags: repeated.database,
+	}
 	if err := search.Check(); err != nil {
 		return fmt.Errorf("%w: %w", errUsage, err)
 	}
@@ -68,7 +76,7 @@ func (c *findCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams
 	if flags.wantsJSON() {
 		err = writeJSON(stdio.out, answer)
 	} else {
-		printAnswer(stdio.out, answer)
+		printAnswer(stdio.out, answer, flags.Timeout, repeated.lacksPassword)
 	}
 	switch {
 	case err != nil || answer.Found:
@@ -114,11 +122,13 @@ func runWithProgress(ctx context.Context, search overview.Search, flags *ladderF
 	return answer, err
 }
 
-func printAnswer(out io.Writer, answer *overview.Answer) {
+func printAnswer(out io.Writer, answer *overview.Answer, timeout time.Duration, commandsLackPassword bool) {
 	const indent = "  "
+	hasCommands := false
 	printCommands := func(place overview.Place, indent string) {
 		for _, command := range place.Commands {
 			fmt.Fprintln(out, indent+command)
+			hasCommands = true
 		}
 	}
 	for _, place := range answer.Matches() {
@@ -132,7 +142,7 @@ func printAnswer(out io.Writer, answer *overview.Answer) {
 	case answer.Found:
 		fmt.Fprintln(out)
 	case answer.Complete:
-		printProse(out, "Nothing was found. The message may still be on its way, or may have been handled.")
+		printProse(out, "Nothing was found. The message may still be on its way, may wait for a retry, or may have been handled.")
 	default:
 		printWrapped(out, "", "", cell{text: "Nothing was found, but the message may be in a place that was not searched whole.", style: warn})
 	}
@@ -142,9 +152,16 @@ func printAnswer(out io.Writer, answer *overview.Answer) {
 	if !answer.Complete {
 		printWrapped(out, "", "", cell{text: "Not searched whole:", style: warn})
 	}
-	for _, place := range answer.Gaps() {
-		printWrapped(out, indent, indent+indent, cell{text: place.Gap})
+	for _, place := range answer.JoinedGaps() {
+		gap := redactPasswords(place.Gap, false)
+		if place.OutOfTime {
+			gap = fmt.Sprintf("%s. Raise --timeout, which is %s.", strings.TrimSuffix(gap, "."), timeout)
+		}
+		printWrapped(out, indent, indent+indent, cell{text: gap})
 		printCommands(place, indent+indent)
+	}
+	if hasCommands && commandsLackPassword {
+		printWrapped(out, "", "", cell{text: "The URLs in these commands lack their passwords, so add them.", style: dim})
 	}
 	for _, sentence := range answer.NotSearched {
 		printWrapped(out, "", "", cell{text: sentence, style: dim})

@@ -21,6 +21,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/journal"
 	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
@@ -90,17 +91,34 @@ func (s findFixture) withURL(address string) findFixture {
 	return s
 }
 
+// withoutSecret returns a URL as a printed command has it.
+func withoutSecret(t *testing.T, address string) string {
+	t.Helper()
+	u, err := url.Parse(address)
+	require.NoError(t, err)
+	u.User = url.User(u.User.Username())
+	return suggest.Word(u.String())
+}
+
 // follow runs the commands that an answer has printed, as a shell would, and returns their output.
+// It adds only the passwords, from the URLs among the fixture's flags and the given ones.
 func (s findFixture) follow(answer ran, flags ...string) (out string) {
 	s.Helper()
+	var passwords []string
+	for _, value := range slices.Concat(s.flags, flags) {
+		if u, err := url.Parse(value); err == nil && u.User != nil {
+			passwords = append(passwords, url.User(u.User.Username()).String()+"@"+u.Host, u.User.String()+"@"+u.Host)
+		}
+	}
+	withPasswords := strings.NewReplacer(passwords...)
 	for line := range strings.Lines(answer.out) {
 		arguments, isCommand := strings.CutPrefix(strings.TrimSpace(line), "ladder ")
 		if !isCommand {
 			continue
 		}
-		words, err := exec.Command("sh", "-c", `printf '%s\0' `+arguments).Output()
+		words, err := exec.Command("sh", "-c", `printf '%s\0' `+withPasswords.Replace(arguments)).Output()
 		require.NoError(s, err, line)
-		r := command(s.T, slices.Concat(s.flags, flags, strings.Split(strings.TrimSuffix(string(words), "\x00"), "\x00"))...)
+		r := command(s.T, append(strings.Split(strings.TrimSuffix(string(words), "\x00"), "\x00"), patient)...)
 		require.Zero(s, r.code, "%s%s", line, r.err)
 		out += r.out
 	}
@@ -122,11 +140,14 @@ func TestFindNamesEachPlaceOnTheBroker(t *testing.T) {
 		journal.Note{Kind: journal.KeyHolding, Time: later, Since: 1, Ref: "a", Queue: "billing", Key: "globex"},
 	)
 
-	r := s.awaitAnswer("ada@EXAMPLE.com", exitOK, "1 other failed queue, parked messages, stopped messages, waiting retries, held keys, history.\n")
+	r := s.awaitAnswer("ada@EXAMPLE.com", exitOK, "1 other failed queue, parked messages, stopped messages.\n")
+	servers := "--url " + withoutSecret(t, s.address) + " --management-url " + withoutSecret(t, brokertest.For(t).Broker.ManagementURL())
 	assert.Equal(t, `2 failed in mailer: no such mailbox
-  ladder --queue-type classic --unit 100ms --levels 1 failed list mailer.failed --search 'ada@EXAMPLE.com'
+  ladder `+servers+` --queue-type classic --unit 100ms --levels 1 failed list mailer.failed --search 'ada@EXAMPLE.com'
 
-No match in: 1 other failed queue, parked messages, stopped messages, waiting retries, held keys, history.
+No match in: 1 other failed queue, parked messages, stopped messages.
+In the journal, only IDs, keys and errors were searched, and none matches in: waiting retries, held keys, history.
+The URLs in these commands lack their passwords, so add them.
 Delayed messages and consumers' queues are never searched, because that would delay or reorder their messages.
 The journal has no bodies or headers, so it knows a message only by its ID, key, error, queue and destination.
 No database is configured, so timers and schedules were not searched.
@@ -189,7 +210,7 @@ func TestFindSearchesTheDatabase(t *testing.T) {
 		assert.Contains(t, s.follow(s.awaitAnswer(c.text, exitOK, c.summary, flags...), flags...), c.listed)
 	}
 	s.awaitAnswer("AT&T", exitOK, `"trial:4"`, append(flags, "-o", "json")...)
-	s.awaitAnswer("never-sent", exitFindings, "history, timers, the outbox, schedules.\n", flags...)
+	s.awaitAnswer("never-sent", exitFindings, "stopped messages, timers, the outbox, schedules.\n", flags...)
 
 	t.Run("without the broker", func(t *testing.T) {
 		t.Parallel()
@@ -221,7 +242,7 @@ func TestFindSearchesTheDatabase(t *testing.T) {
 		restricted.RawQuery = query.Encode()
 		r := s.find("nightly", "--database", restricted.String(), "--schema", db.schema)
 		assert.Equal(t, exitFailed, r.code, r.err)
-		assert.Contains(t, r.out, "timers, the outbox.\nNot searched whole:\n")
+		assert.Contains(t, r.out, "timers, the outbox.\n")
 		assert.Regexp(t, `\n  schedules: .*SELECT`, r.out)
 	})
 }
@@ -395,7 +416,41 @@ func TestFindEndsAtItsTimeout(t *testing.T) {
 	s := newFindFixture(t)
 	_, err := s.ch.Consume("mailer.failed", "", false, false, false, false, nil) // a search waits five seconds for it
 	require.NoError(t, err)
-	s.awaitAnswer("never-sent", exitFailed, "mailer.failed: the search ran out of time\n", "--timeout=4s")
+	s.awaitAnswer("never-sent", exitFailed, "mailer.failed: the search ran out of time. Raise --timeout, which is 4s.\n", "--timeout=4s")
+}
+
+func TestFindJoinsEqualGaps(t *testing.T) {
+	t.Parallel()
+	s := newFindFixture(t)
+	s.fail("mailer.failed", "no such mailbox", 1, amqp.Publishing{MessageId: "mail-1"})
+	for i := range 8 {
+		s.do(fmt.Sprintf("declare --consumer busy-%d=job-%[1]d", i))
+		_, err := s.ch.Consume(fmt.Sprintf("busy-%d.failed", i), "", false, false, false, false, nil) // a search waits five seconds for it
+		require.NoError(t, err)
+	}
+	r := s.awaitAnswer("mail-1", exitOK, " more: the search ran out of time. Raise --timeout, which is 4s.\n", "--timeout=4s")
+	assert.Equal(t, 1, strings.Count(r.out, "ran out of time"))
+	s.awaitAnswer("mail-1", exitOK, `"gap": "busy-7.failed: the search ran out of time"`, "--timeout=4s", "-o", "json")
+}
+
+// A user's limits count for all connections together.
+func TestFindKeepsToAUsersLimits(t *testing.T) {
+	t.Parallel()
+	s := newFindFixture(t)
+	for i := range 12 {
+		s.do(fmt.Sprintf("declare --consumer queue-%d=job-%[1]d", i))
+		s.fail(fmt.Sprintf("queue-%d.failed", i), "timeout", 40, amqp.Publishing{})
+	}
+	address := fixture.AsUser(t, s.address, ".*", ".*", ".*")
+	uri, err := amqp.ParseURI(address)
+	require.NoError(t, err)
+	broker := brokertest.For(t).Broker
+	require.NoError(t, broker.LimitChannels(t.Context(), uri.Username, 10))
+	require.NoError(t, broker.LimitConnections(t.Context(), uri.Vhost, 6+1)) // the test has one
+	s.withURL(address).awaitAnswer("never-sent", exitFindings, "No match in: 14 failed queues")
+	for i := range 12 {
+		eventually(t, func() bool { return fixture.MessagesIn(t, s.ch, fmt.Sprintf("queue-%d.failed", i)) == 40 })
+	}
 }
 
 func TestCtrlCDuringFindLosesNothing(t *testing.T) {

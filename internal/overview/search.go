@@ -26,6 +26,9 @@ type Search struct {
 	Text string
 	// Timeout limits the whole search. The places that are left at that time become gaps.
 	Timeout time.Duration
+	// BrokerFlags and DatabaseFlags go into the commands of the answer that need that server. Each
+	// flag is followed by a space.
+	BrokerFlags, DatabaseFlags string
 
 	// ReadJournal returns nil if the ladder has no journal.
 	ReadJournal func(context.Context) (*ops.Journal, error)
@@ -126,9 +129,8 @@ func (s Search) showProgressUntil(wait func(), progress *searchProgress) {
 }
 
 // command returns a command line that lists something. The argument is a queue, a destination or "".
-func (s Search) command(verb, argument, flag, value string) string {
-	program := suggest.Program{Flags: commandline.Flags(s.Operator.Ladder())}
-	filter := suggest.Flag(flag, value)
+func (s Search) command(serverFlags, verb, argument, filter string) string {
+	program := suggest.Program{Flags: serverFlags + commandline.Flags(s.Operator.Ladder())}
 	switch {
 	case argument == "":
 		return program.Command(verb + " " + filter)
@@ -138,7 +140,7 @@ func (s Search) command(verb, argument, flag, value string) string {
 	return program.Command(verb, argument) + " " + filter
 }
 
-// searchCommand returns the command line that searches one place for the text.
+// searchCommand returns the command line that searches one place on the broker for the text.
 func (s Search) searchCommand(verb, argument string) []string {
-	return []string{s.command(verb, argument, "--search", s.Text)}
+	return []string{s.command(s.BrokerFlags, verb, argument, suggest.Flag("--search", s.Text))}
 }

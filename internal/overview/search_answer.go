@@ -37,6 +37,18 @@ type Place struct {
 	Keys []string `json:"keys,omitempty"`
 	// Limited is as in an ops.FailedQueue. The page does not open such a queue.
 	Limited bool `json:"-"`
+	// OutOfTime is true if the place has a gap because of Search.Timeout.
+	OutOfTime bool `json:"-"`
+
+	// These are the two parts of a Gap that many queues can have for the same reason.
+	gapSubject, gapReason string
+}
+
+// setGap sets a gap that [Answer.JoinedGaps] can join with others.
+func (p *Place) setGap(subject, reason string) {
+	p.Gap = subject + ": " + reason
+	p.gapSubject = subject
+	p.gapReason = reason
 }
 
 func (p Place) isWhole() bool { return p.Gap == "" }
@@ -60,6 +72,8 @@ const (
 	Outbox    PlaceKind = timersearch.Outbox
 	Schedules PlaceKind = timersearch.Schedules
 )
+
+var journalKinds = []PlaceKind{WaitingRetries, History, HeldKeys}
 
 var placeTitles = map[PlaceKind]string{
 	ParkedMessages:  "parked messages",
@@ -94,10 +108,34 @@ func (a *Answer) Matches() []Place {
 // Gaps returns the places that were not searched whole. Such a place can still have matches.
 func (a *Answer) Gaps() []Place { return slices.DeleteFunc(slices.Clone(a.Places), Place.isWhole) }
 
-// NoMatch returns a sentence that names the places that were searched whole and lack the text. It
-// returns "" if there are none.
+// JoinedGaps is like Gaps, but the queues with the same reason share one place, without commands.
+func (a *Answer) JoinedGaps() (joined []Place) {
+	reasonOf := func(p Place) string {
+		if p.OutOfTime && p.gapReason != "" {
+			return outOfTime // however many messages were read
+		}
+		return p.gapReason
+	}
+	subjects := map[string][]string{} // by reason
+	for _, p := range a.Gaps() {
+		reason := reasonOf(p)
+		if reason == "" || subjects[reason] == nil {
+			joined = append(joined, p)
+		}
+		subjects[reason] = append(subjects[reason], p.gapSubject)
+	}
+	for i, p := range joined {
+		if reason := reasonOf(p); reason != "" && len(subjects[reason]) > 1 {
+			joined[i] = Place{Kind: AllQueues, Gap: listNames(subjects[reason]) + ": " + reason, OutOfTime: p.OutOfTime}
+		}
+	}
+	return joined
+}
+
+// NoMatch names the places that were searched whole and lack the text, or returns "". The journal
+// has a line of its own, because a message that it knows can still have the text in its body.
 func (a *Answer) NoMatch() string {
-	var titles []string
+	var titles, journalTitles []string
 	var failedQueues int
 	failedTitle := "failed queue"
 	for _, p := range a.Places {
@@ -107,6 +145,8 @@ func (a *Answer) NoMatch() string {
 			failedQueues++
 		case p.Kind == FailedMessages, p.Kind == AllQueues:
 			failedTitle = "other failed queue"
+		case lacksText && slices.Contains(journalKinds, p.Kind):
+			journalTitles = append(journalTitles, placeTitles[p.Kind])
 		case lacksText:
 			titles = append(titles, placeTitles[p.Kind])
 		}
@@ -114,10 +154,14 @@ func (a *Answer) NoMatch() string {
 	if failedQueues > 0 {
 		titles = slices.Insert(titles, 0, humanize.Count(failedQueues, failedTitle))
 	}
-	if len(titles) == 0 {
-		return ""
+	var lines []string
+	if len(titles) > 0 {
+		lines = append(lines, "No match in: "+strings.Join(titles, ", ")+".")
 	}
-	return "No match in: " + strings.Join(titles, ", ") + "."
+	if len(journalTitles) > 0 {
+		lines = append(lines, "In the journal, only IDs, keys and errors were searched, and none matches in: "+strings.Join(journalTitles, ", ")+".")
+	}
+	return strings.Join(lines, "\n")
 }
 
 // describeError returns the reason of a gap.

@@ -23,7 +23,7 @@ func (s Search) searchJournal(ctx context.Context) (answer Answer) {
 	}
 	answer.NotSearched = []string{"The journal has no bodies or headers, so it knows a message only by its ID, key, error, queue and destination."}
 	if err != nil {
-		answer.Places = []Place{{Kind: WholeJournal, Gap: "the journal: " + describeError(err)}}
+		answer.Places = []Place{{Kind: WholeJournal, Gap: "the journal: " + describeError(err), OutOfTime: ctx.Err() != nil}}
 		return answer
 	}
 	answer.Places = s.findPermitted(j)

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/version"
@@ -22,7 +23,7 @@ const concurrentScans = 4
 func (s Search) searchQueues(ctx context.Context, progress *searchProgress) (Answer, error) {
 	found, err := inside.Of(s.Operator).Inventory(ctx, s.Operator)
 	if err != nil {
-		return noQueueRead(describeError(err)), err
+		return noQueueListed(ctx, describeError(err)), err
 	}
 	report := found.Report
 	if report.FailedQueues == nil {
@@ -31,7 +32,7 @@ func (s Search) searchQueues(ctx context.Context, progress *searchProgress) (Ans
 		if len(report.Unseen) > 0 {
 			why += " Not seen: " + strings.Join(report.Unseen, "; ")
 		}
-		return noQueueRead(why), nil
+		return noQueueListed(ctx, why), nil
 	}
 	l := s.Operator.Ladder()
 	hasLevel := slices.ContainsFunc(report.Levels, func(level ops.Level) bool { return level.Exists })
@@ -71,9 +72,10 @@ func (s Search) searchQueues(ctx context.Context, progress *searchProgress) (Ans
 func unknownFailedQueues(queues []string, scans []*queueScan) (gaps []Place) {
 	for _, queue := range queues {
 		if !slices.ContainsFunc(scans, func(scan *queueScan) bool { return scan.failedIn[queue] }) {
-			gap := "the failed messages of " + queue + ": its failed queue is unknown. " +
-				"That queue is searched only if you name it in --failed-queues, or in FailedQueues in a program."
-			gaps = append(gaps, Place{Kind: FailedMessages, Gap: gap})
+			gap := Place{Kind: FailedMessages}
+			gap.setGap("the failed messages of "+queue, "its failed queue is unknown. "+
+				"That queue is searched only if you name it in --failed-queues, or in FailedQueues in a program.")
+			gaps = append(gaps, gap)
 		}
 	}
 	return gaps
@@ -81,6 +83,14 @@ func unknownFailedQueues(queues []string, scans []*queueScan) (gaps []Place) {
 
 func noQueueRead(why string) Answer {
 	return Answer{Places: []Place{{Kind: AllQueues, Gap: "failed, parked and stopped messages: " + why}}}
+}
+
+// noQueueListed is noQueueRead after a failed inventory. The time counts as over a second early,
+// because the management API must leave that second to AMQP.
+func noQueueListed(ctx context.Context, why string) Answer {
+	answer := noQueueRead(why)
+	answer.Places[0].OutOfTime = deadline.Remaining(ctx) <= time.Second
+	return answer
 }
 
 // describeOthers names the ladders and the failed queues that are not searched, because they are
@@ -167,7 +177,7 @@ func (s Search) runScans(ctx context.Context, scans []*queueScan, progress *sear
 		slots <- struct{}{}
 		wg.Go(func() {
 			if why := s.lockAndScan(ctx, o, scan); why != "" {
-				scan.Gap = scan.Name + ": " + why
+				scan.setGap(scan.Name, why)
 			}
 			progress.done.Add(1)
 			<-slots
@@ -178,11 +188,12 @@ func (s Search) runScans(ctx context.Context, scans []*queueScan, progress *sear
 
 // lockAndScan returns why the queue was not searched whole, or "".
 func (s Search) lockAndScan(ctx context.Context, o *ops.Operator, scan *queueScan) string {
+	if ctx.Err() != nil {
+		scan.OutOfTime = true
+		return outOfTime
+	}
 	if scan.isUncounted { // reading could block
 		return "the queue has no leader, or does not answer"
-	}
-	if ctx.Err() != nil {
-		return outOfTime
 	}
 	if s.LockQueue != nil {
 		unlock, err := s.LockQueue(ctx, scan.Name)

@@ -63,7 +63,8 @@ func (q *queueScan) run(ctx context.Context, o *ops.Operator) string {
 	q.summarize()
 	wasCut := err != nil && connected.Err() != nil
 	if wasStopped || wasCut {
-		return describeStop(seen, ctx.Err() != nil)
+		q.OutOfTime = ctx.Err() != nil
+		return describeStop(seen, q.OutOfTime)
 	}
 	isOptional := q.Kind == ParkedMessages && o.Ladder().Config().Format != ladder.FormatLadder
 	if isOptional && errors.Is(err, ladder.ErrTopologyMissing) {

@@ -51,6 +51,33 @@ func TestAPlaceWithAGapIsNeverSaidToLackTheText(t *testing.T) {
 	assert.Empty(t, newAnswer("x", noQueueRead("refused")).NoMatch())
 }
 
+func TestTheJournalIsNotSaidToLackABody(t *testing.T) {
+	t.Parallel()
+	answer := newAnswer("x", Answer{Places: []Place{{Kind: ParkedMessages}, {Kind: WaitingRetries}, {Kind: History}}})
+	assert.Equal(t, "No match in: parked messages.\n"+
+		"In the journal, only IDs, keys and errors were searched, and none matches in: waiting retries, history.", answer.NoMatch())
+}
+
+func TestEqualGapsAreJoined(t *testing.T) {
+	t.Parallel()
+	gap := func(queue, reason string, isOutOfTime bool) Place {
+		p := Place{Kind: FailedMessages, Name: queue, Commands: []string{"list " + queue}, OutOfTime: isOutOfTime}
+		p.setGap(queue, reason)
+		return p
+	}
+	refused := gap("b", "refused", false)
+	journal := Place{Kind: WholeJournal, Gap: "the journal: refused"}
+	timers := Place{Kind: Timers, Gap: "timers: refused"}
+	places := []Place{gap("a", describeStop(ops.Scan{Read: 1, Unread: 1}, true), true), refused, journal, timers}
+	for _, queue := range []string{"c", "d", "e", "f", "g", "h"} {
+		places = append(places, gap(queue, outOfTime, true))
+	}
+	answer := newAnswer("x", Answer{Places: places})
+	joined := Place{Kind: AllQueues, Gap: "a, c, d, e, f, and 2 more: the search ran out of time", OutOfTime: true}
+	assert.Equal(t, []Place{joined, refused, journal, timers}, answer.JoinedGaps())
+	assert.Len(t, answer.Gaps(), 10)
+}
+
 func TestTheSummaryOfAQueueNamesItsLargestGroup(t *testing.T) {
 	t.Parallel()
 	q := queueScan{Place: Place{Kind: FailedMessages, Name: "mailer.failed"}, groups: GroupSet{}}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/internal/timersearch"
 )
@@ -17,7 +18,7 @@ func (s Search) searchTimers(ctx context.Context) (answer Answer, err error) {
 	}
 	tables, err := s.SearchTimers(ctx, s.Text)
 	if err != nil {
-		answer.Places = []Place{{Kind: Timers, Gap: "timers and schedules: " + describeError(err)}}
+		answer.Places = []Place{{Kind: Timers, Gap: "timers and schedules: " + describeError(err), OutOfTime: ctx.Err() != nil}}
 		return answer, err
 	}
 	for _, table := range tables {
@@ -64,7 +65,7 @@ func (s Search) describeRows(kind PlaceKind, rows []timersearch.Row) Place {
 		verb = "timers schedules"
 	}
 	if !slices.ContainsFunc(rows, func(r timersearch.Row) bool { return !r.KeyMatches }) {
-		place.Commands = s.searchCommand(verb, place.Name)
+		place.Commands = []string{s.command(s.DatabaseFlags, verb, place.Name, suggest.Flag("--search", s.Text))}
 		return place
 	}
 	for _, row := range rows {
@@ -72,7 +73,7 @@ func (s Search) describeRows(kind PlaceKind, rows []timersearch.Row) Place {
 	}
 	place.Keys = slices.Compact(place.Keys) // the outbox can have several rows with one key
 	for _, key := range place.Keys[:min(len(place.Keys), MaxNamedKeys)] {
-		place.Commands = append(place.Commands, s.command(verb+" --most 1", place.Name, "--prefix", key))
+		place.Commands = append(place.Commands, s.command(s.DatabaseFlags, verb+" --most 1", place.Name, suggest.Flag("--prefix", key)))
 	}
 	return place
 }
