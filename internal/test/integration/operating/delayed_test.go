@@ -408,7 +408,7 @@ func TestFaultLongAlarmEndsAScan(t *testing.T) {
 }
 
 // BenchmarkScanDelayed compares a search with Realign, in the order scan, realign, realign, scan.
-// The memory is all that the process has from the system. docs/reference/command.md has the result.
+// The memory is all that the process has from the system. docs/performance/README.md has the result.
 func BenchmarkScanDelayed(b *testing.B) {
 	brokertest.UseDurable()
 	for _, messages := range []int{100_000, 1_000_000} {
