@@ -63,7 +63,7 @@ func distance(ctx context.Context, l *lab) (_ *section, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, broker.Close()) }()
+	defer func() { err = errors.Join(err, broker.Close()) }() //nolint:contextcheck // it ends when ctx has ended, too
 	site.url = url
 	site.managementURL = broker.ManagementURL()
 	if site.ladder, err = ladder.New(ladder.Config{Levels: pick(l, 12, ladder.DefaultLevels), Journal: true}); err != nil {
@@ -132,7 +132,7 @@ func (s toolSite) measureAll(ctx context.Context, l *lab) (t table, farthest map
 }
 
 func (s toolSite) measure(ctx context.Context, tool tool, roundTrip time.Duration) (took time.Duration, trips int, err error) {
-	distance := brokertest.NewDistance(roundTrip) //nolint:contextcheck // Close ends it
+	distance := brokertest.NewDistance(roundTrip)
 	defer distance.Close()
 	if s.url, err = distance.URL(ctx, s.url); err != nil {
 		return 0, 0, err

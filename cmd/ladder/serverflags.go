@@ -2,6 +2,7 @@ package main
 
 import (
 	"net/url"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -43,7 +44,7 @@ func repeatServerFlags(parsed *kong.Context) (repeated serverFlags) {
 // format returns a flag with its value, and notes if it has left out a password.
 func (s *serverFlags) format(flag *kong.Flag) string {
 	name := "--" + flag.Name
-	values, isList := flag.Target.Interface().([]string)
+	values, isList := reflect.TypeAssert[[]string](flag.Target)
 	if !isList {
 		values = []string{flag.Target.String()}
 	}

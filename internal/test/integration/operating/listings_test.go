@@ -59,7 +59,8 @@ func TestFaultListingsShowWhatSingleRequestsShow(t *testing.T) {
 		}
 	}))
 	t.Cleanup(server.Close)
-	singly := s.newOperator(func(c *ops.Config) { c.ManagementURL = "http://" + api.User.String() + "@" + server.Listener.Addr().String() })
+	api.Host = server.Listener.Addr().String()
+	singly := s.newOperator(func(c *ops.Config) { c.ManagementURL = api.String() })
 
 	survey := func(o *ops.Operator) *ops.Report {
 		report, err := o.Survey(testwait.Context(t))

@@ -19,13 +19,15 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// search returns the answer for a text, and the queues that the search has tried to read.
-func (s *site) search(text string) (answer *overview.Answer, read []string) {
+const soughtID = "order-1"
+
+// search returns the answer for soughtID, and the queues that the search has tried to read.
+func (s *site) search() (answer *overview.Answer, read []string) {
 	s.Helper()
 	var mu sync.Mutex
 	answer, err := overview.Search{
 		Operator:    s.operator,
-		Text:        text,
+		Text:        soughtID,
 		Timeout:     20 * time.Second,
 		ReadJournal: func(context.Context) (*ops.Journal, error) { return nil, nil }, //nolint:nilnil // there is none
 		LockQueue: func(_ context.Context, queue string) (func(), error) {
@@ -45,7 +47,7 @@ func (s *site) withEmptyFailedQueue() (name string) {
 	name = ladder.FailedQueue(boundQueue)
 	queueLike(name, amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": int64(1<<31 - 1)})(s)
 	s.until("the empty queue is skipped", func() bool {
-		answer, read := s.search("order-1")
+		answer, read := s.search()
 		return answer.Complete && !slices.Contains(read, name)
 	})
 	return name
@@ -55,17 +57,17 @@ func TestASearchSkipsOnlyAnEmptyQuorumQueue(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, fixture.Slow(classic))
 	failed := s.withEmptyFailedQueue()
-	_, read := s.search("order-1")
+	_, read := s.search()
 	assert.Contains(t, read, s.ladder.ParkingQueue(), "a classic queue hides its readers")
 
 	// The statistics take some seconds to show this message.
-	s.publish("", failed, amqp.Publishing{MessageId: "order-1"})
+	s.publish("", failed, amqp.Publishing{MessageId: soughtID})
 	held := s.next(fixture.ChannelOn(t, s.conn), failed)
-	answer, _ := s.search("order-1")
+	answer, _ := s.search()
 	assert.False(t, answer.Complete, "another reader has the message")
 	require.NoError(t, held.Nack(false, true))
 	s.until("it is found", func() bool {
-		answer, _ := s.search("order-1")
+		answer, _ := s.search()
 		return answer.Found
 	})
 }
@@ -75,9 +77,9 @@ func TestFaultASearchDoesNotSkipAStoppedQueue(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.Controlled(t), fixture.Slow())
 	failed := s.withEmptyFailedQueue()
-	s.publish("", failed, amqp.Publishing{MessageId: "order-1"})
+	s.publish("", failed, amqp.Publishing{MessageId: soughtID})
 	s.withMember(failed, "ok = ra:stop_server(quorum_queues, Member)")
 	defer s.tellMember(failed, "restart")
-	answer, _ := s.search("order-1")
+	answer, _ := s.search()
 	assert.False(t, answer.Complete, "%+v", answer)
 }
