@@ -58,7 +58,7 @@ func (o *Operator) checkReadable(ctx context.Context, conn *session.Session, que
 	switch {
 	case errors.Is(err, management.ErrNotFound) || notQuorum:
 		return nil, ctx.Err()
-	case err != nil && !o.isSearch && broker.CanContinueWithoutAPI(ctx, err):
+	case err != nil && !o.isCautious && broker.CanContinueWithoutAPI(ctx, err):
 		o.client.Logger.WarnContext(ctx, "ladder: could not check whether a policy hides or deletes messages that are put back, reading the queue anyway", "queue", queue, "error", err)
 		return nil, nil
 	case err != nil:

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	"github.com/rabbitladder/ladder"
@@ -27,9 +26,6 @@ type listSummary struct {
 
 // printFailed takes the name of a consumer's queue or of its failed queue.
 func (s listSummary) printFailed(ctx context.Context, queue string) error {
-	if !slices.Contains(s.flags.FailedQueues, queue) {
-		queue = ladder.FailedQueue(consumerQueueOf(queue))
-	}
 	return printGroups(s.stdio.out, "reason", s.groups(ctx, queue), func(g overview.Group, label string) []string {
 		return []string{describeValues(label, g.Values)}
 	})
@@ -44,7 +40,7 @@ func (s listSummary) printParked(ctx context.Context) error {
 	defer cancel()
 	report, err := inside.Of(s.operator).Destinations(limited, s.operator)
 	if err != nil {
-		defer s.reportOmission("Whether queues are bound to these destinations is not shown", err)
+		s.reportOmission("The summary can't say whether queues are bound to its destinations", err)
 	}
 	return printGroups(s.stdio.out, "destination", groups, func(g overview.Group, _ string) []string {
 		return []string{overview.BindingHint(g.Label, report)}
@@ -63,7 +59,7 @@ func (s listSummary) groups(ctx context.Context, queue string) []overview.Group 
 	return groups
 }
 
-var errTooLargeToGroup = errors.New("the queue is too large to be read for it")
+var errTooLargeToGroup = errors.New("the queue is too large to group")
 
 // readAgain groups a queue that has more messages than the list.
 func (s listSummary) readAgain(ctx context.Context, queue string) ([]overview.Group, error) {
@@ -78,7 +74,7 @@ func (s listSummary) readAgain(ctx context.Context, queue string) ([]overview.Gr
 	// End the scan with Until, because a cut connection can count towards a delivery limit.
 	end := time.Now().Add(s.flags.shortTimeout())
 	isOver := func() bool { return time.Now().After(end) }
-	o := inside.Of(s.operator).ForSearch(s.operator, nil).Until(isOver)
+	o := inside.Of(s.operator).Cautious(s.operator).Until(isOver)
 	scan, err := overview.ScanGroups(ctx, o, queue)
 	switch {
 	case err != nil || len(scan.Groups) > 0:
@@ -91,7 +87,7 @@ func (s listSummary) readAgain(ctx context.Context, queue string) ([]overview.Gr
 	return nil, nil // the queue has been emptied since the list
 }
 
-// reportOmission is no error of the command, because the list itself has succeeded.
+// reportOmission prints a note, but does not fail the command, because the list itself has succeeded.
 func (s listSummary) reportOmission(what string, why error) {
 	printProse(s.stdio.err, what+": "+redactPasswords(commandline.WithoutPrefixes(why.Error()), false)+".")
 }

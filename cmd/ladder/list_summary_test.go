@@ -47,6 +47,15 @@ func TestAListHasItsSummaryFromAfar(t *testing.T) {
 	far.awaitOnTerminal("parking list --most 1", `all messages by destination .* mial 2 `)
 }
 
+func TestASummaryIsOfTheListedQueue(t *testing.T) {
+	t.Parallel()
+	s := newFindFixture(t)
+	_, err := s.ch.QueueDeclare("dead", true, false, false, false, nil)
+	require.NoError(t, err)
+	s.fail("dead", "gone", 25, amqp.Publishing{AppId: "mailer"})
+	s.awaitOnTerminal("failed list dead", `all messages by reason .* gone 25 `)
+}
+
 func TestAListSaysWhyItHasNoSummary(t *testing.T) {
 	t.Parallel()
 	s := newFindFixture(t)
