@@ -8,13 +8,15 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// FindEmpty returns the set of the given queues that have no messages, not even with a reader. It
-// has only quorum queues, because only they count each reader with messages as a consumer.
-// FindEmpty can end the session.
+// FindEmpty returns the set of the given queues that have no messages, not even with a reader. The
+// set has only quorum queues, because only they count each reader with messages as a consumer.
+// FindEmpty ends the session if a read times out.
 func FindEmpty(ctx context.Context, client *broker.Client, sess *session.Session, s *Snapshot, queues []string) map[string]bool {
 	// AMQP also shows zeros for a queue without a leader, and for messages in a delayed retry.
 	mayHaveMessages := func(name string) bool {
@@ -28,7 +30,7 @@ func FindEmpty(ctx context.Context, client *broker.Client, sess *session.Session
 	for name, state := range newCounter(ctx, client, sess, s, candidates).answers {
 		switch {
 		case state.Messages+state.Consumers > 0:
-		case s.UnsafeToRead(s.Queue[name]): // a message could arrive, and a read would count against it
+		case s.countsRequeues(s.Queue[name]): // a message could arrive just before the read
 			empty[name] = true
 		default:
 			toConfirm = append(toConfirm, name)
@@ -45,6 +47,12 @@ func FindEmpty(ctx context.Context, client *broker.Client, sess *session.Session
 	return empty
 }
 
+// countsRequeues reports whether a nack counts towards a delivery limit of a quorum queue.
+func (s *Snapshot) countsRequeues(q management.Queue) bool {
+	mayHaveLimit := s.Setting(q, "delivery-limit") != nil || !version.Before(s.Broker.Version, 4, 0, 0)
+	return mayHaveLimit && s.limitsDeliveries(q) && !version.AtLeast(s.Broker.Version, 4, 3, 0)
+}
+
 const (
 	confirmBatchSize = 128
 	confirmTimeout   = 3 * time.Second
@@ -59,9 +67,9 @@ func confirmEmpty(ctx context.Context, sess *session.Session, queues []string) e
 	defer cancel()
 	return sess.Pipeline(ctx, func(ch *amqp.Channel, _ bool) error {
 		return broker.Overlap(queues, func(name string) error {
-			_, found, err := ch.Get(name, false)
+			message, found, err := ch.Get(name, false)
 			if found {
-				return errHasMessage // an error closes the channel, which puts the message back
+				return errors.Join(errHasMessage, message.Nack(false, true))
 			}
 			return err
 		})
