@@ -40,14 +40,12 @@ type Place struct {
 	// OutOfTime is true if the place has a gap because of Search.Timeout.
 	OutOfTime bool `json:"-"`
 
-	// These are the two parts of a Gap that many queues can have for the same reason.
-	gapSubject, gapReason string
+	gapReason string // the Gap of a queue, without the queue's name
 }
 
-// setGap sets a gap that [Answer.JoinedGaps] can join with others.
-func (p *Place) setGap(subject, reason string) {
-	p.Gap = subject + ": " + reason
-	p.gapSubject = subject
+// setGap gives a queue a gap that [Answer.JoinedGaps] can join with others.
+func (p *Place) setGap(reason string) {
+	p.Gap = p.Name + ": " + reason
 	p.gapReason = reason
 }
 
@@ -108,7 +106,11 @@ func (a *Answer) Matches() []Place {
 // Gaps returns the places that were not searched whole. Such a place can still have matches.
 func (a *Answer) Gaps() []Place { return slices.DeleteFunc(slices.Clone(a.Places), Place.isWhole) }
 
-// JoinedGaps is like Gaps, but the queues with the same reason share one place, without commands.
+// maxSeparateGaps is how many queues with the same gap keep their own lines and commands.
+const maxSeparateGaps = 3
+
+// JoinedGaps is like Gaps, but many queues with the same reason share one place, without commands.
+// So do a few queues that are out of time, because a longer timeout helps them all.
 func (a *Answer) JoinedGaps() (joined []Place) {
 	reasonOf := func(p Place) string {
 		if p.OutOfTime && p.gapReason != "" {
@@ -116,24 +118,26 @@ func (a *Answer) JoinedGaps() (joined []Place) {
 		}
 		return p.gapReason
 	}
-	subjects := map[string][]string{} // by reason
+	queues := map[string][]string{} // by reason
+	for _, p := range a.Gaps() {
+		queues[reasonOf(p)] = append(queues[reasonOf(p)], p.Name)
+	}
 	for _, p := range a.Gaps() {
 		reason := reasonOf(p)
-		if reason == "" || subjects[reason] == nil {
+		equal := queues[reason]
+		areMany := len(equal) > maxSeparateGaps || (p.OutOfTime && len(equal) > 1)
+		switch {
+		case reason == "" || !areMany:
 			joined = append(joined, p)
-		}
-		subjects[reason] = append(subjects[reason], p.gapSubject)
-	}
-	for i, p := range joined {
-		if reason := reasonOf(p); reason != "" && len(subjects[reason]) > 1 {
-			joined[i] = Place{Kind: AllQueues, Gap: listNames(subjects[reason]) + ": " + reason, OutOfTime: p.OutOfTime}
+		case p.Name == equal[0]:
+			joined = append(joined, Place{Kind: AllQueues, Gap: listNames(equal) + ": " + reason, OutOfTime: p.OutOfTime})
 		}
 	}
 	return joined
 }
 
 // NoMatch names the places that were searched whole and lack the text, or returns "". The journal
-// has a line of its own, because a message that it knows can still have the text in its body.
+// has a sentence of its own, because a message that it knows can still have the text in its body.
 func (a *Answer) NoMatch() string {
 	var titles, journalTitles []string
 	var failedQueues int

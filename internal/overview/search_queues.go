@@ -23,7 +23,7 @@ const concurrentScans = 4
 func (s Search) searchQueues(ctx context.Context, progress *searchProgress) (Answer, error) {
 	found, err := inside.Of(s.Operator).Inventory(ctx, s.Operator)
 	if err != nil {
-		return noQueueListed(ctx, describeError(err)), err
+		return failedInventory(ctx, describeError(err)), err
 	}
 	report := found.Report
 	if report.FailedQueues == nil {
@@ -32,7 +32,7 @@ func (s Search) searchQueues(ctx context.Context, progress *searchProgress) (Ans
 		if len(report.Unseen) > 0 {
 			why += " Not seen: " + strings.Join(report.Unseen, "; ")
 		}
-		return noQueueListed(ctx, why), nil
+		return failedInventory(ctx, why), nil
 	}
 	l := s.Operator.Ladder()
 	hasLevel := slices.ContainsFunc(report.Levels, func(level ops.Level) bool { return level.Exists })
@@ -72,10 +72,9 @@ func (s Search) searchQueues(ctx context.Context, progress *searchProgress) (Ans
 func unknownFailedQueues(queues []string, scans []*queueScan) (gaps []Place) {
 	for _, queue := range queues {
 		if !slices.ContainsFunc(scans, func(scan *queueScan) bool { return scan.failedIn[queue] }) {
-			gap := Place{Kind: FailedMessages}
-			gap.setGap("the failed messages of "+queue, "its failed queue is unknown. "+
-				"That queue is searched only if you name it in --failed-queues, or in FailedQueues in a program.")
-			gaps = append(gaps, gap)
+			gap := "the failed messages of " + queue + ": its failed queue is unknown. " +
+				"That queue is searched only if you name it in --failed-queues, or in FailedQueues in a program."
+			gaps = append(gaps, Place{Kind: FailedMessages, Gap: gap})
 		}
 	}
 	return gaps
@@ -85,9 +84,9 @@ func noQueueRead(why string) Answer {
 	return Answer{Places: []Place{{Kind: AllQueues, Gap: "failed, parked and stopped messages: " + why}}}
 }
 
-// noQueueListed is noQueueRead after a failed inventory. The time counts as over a second early,
-// because the management API must leave that second to AMQP.
-func noQueueListed(ctx context.Context, why string) Answer {
+// failedInventory returns the gap for all queues. The management API's budget ends one second
+// before the search's, so that last second counts as out of time.
+func failedInventory(ctx context.Context, why string) Answer {
 	answer := noQueueRead(why)
 	answer.Places[0].OutOfTime = deadline.Remaining(ctx) <= time.Second
 	return answer
@@ -113,7 +112,7 @@ func listNames(names []string) string {
 }
 
 // planScans returns a scan for each queue. That includes the queues that seem empty, because
-// another reader may have all their messages.
+// another reader may have all their messages. The caller skips those that are known to be empty.
 func (s Search) planScans(report *ops.Report, stopped *ops.FailedQueue) (scans []*queueScan) {
 	add := func(kind PlaceKind, q ops.FailedQueue, commands []string) {
 		scans = append(scans, &queueScan{
@@ -177,7 +176,7 @@ func (s Search) runScans(ctx context.Context, scans []*queueScan, progress *sear
 		slots <- struct{}{}
 		wg.Go(func() {
 			if why := s.lockAndScan(ctx, o, scan); why != "" {
-				scan.setGap(scan.Name, why)
+				scan.setGap(why)
 			}
 			progress.done.Add(1)
 			<-slots

@@ -62,7 +62,7 @@ func TestEqualGapsAreJoined(t *testing.T) {
 	t.Parallel()
 	gap := func(queue, reason string, isOutOfTime bool) Place {
 		p := Place{Kind: FailedMessages, Name: queue, Commands: []string{"list " + queue}, OutOfTime: isOutOfTime}
-		p.setGap(queue, reason)
+		p.setGap(reason)
 		return p
 	}
 	refused := gap("b", "refused", false)
@@ -76,6 +76,11 @@ func TestEqualGapsAreJoined(t *testing.T) {
 	joined := Place{Kind: AllQueues, Gap: "a, c, d, e, f, and 2 more: the search ran out of time", OutOfTime: true}
 	assert.Equal(t, []Place{joined, refused, journal, timers}, answer.JoinedGaps())
 	assert.Len(t, answer.Gaps(), 10)
+
+	few := []Place{refused, gap("c", "refused", false), gap("d", "refused", false)}
+	assert.Equal(t, few, newAnswer("x", Answer{Places: few}).JoinedGaps(), "each keeps its command")
+	many := append(few, gap("e", "refused", false))
+	assert.Equal(t, []Place{{Kind: AllQueues, Gap: "b, c, d, e: refused"}}, newAnswer("x", Answer{Places: many}).JoinedGaps())
 }
 
 func TestTheSummaryOfAQueueNamesItsLargestGroup(t *testing.T) {
