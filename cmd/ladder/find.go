@@ -47,8 +47,8 @@ func (c *findCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.
 	search := overview.Search{
 		Text:          c.Text,
 		Timeout:       flags.Timeout,
-		BrokerFlags:   repeated.broker,
-		DatabaseFlags: repeated.database,
+		BrokerFlags:   repeated.broker.text,
+		DatabaseFlags: repeated.database.text,
 	}
 	if err := search.Check(); err != nil {
 		return fmt.Errorf("%w: %w", errUsage, err)
@@ -76,7 +76,7 @@ func (c *findCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.
 	if flags.wantsJSON() {
 		err = writeJSON(stdio.out, answer)
 	} else {
-		printAnswer(stdio.out, answer, flags.Timeout, repeated.lacksPassword)
+		printAnswer(stdio.out, answer, flags.Timeout, repeated)
 	}
 	switch {
 	case err != nil || answer.Found:
@@ -122,13 +122,13 @@ func runWithProgress(ctx context.Context, search overview.Search, flags *ladderF
 	return answer, err
 }
 
-func printAnswer(out io.Writer, answer *overview.Answer, timeout time.Duration, commandsLackPassword bool) {
+func printAnswer(out io.Writer, answer *overview.Answer, timeout time.Duration, repeated serverFlags) {
 	const indent = "  "
-	hasCommands := false
+	lacksPassword := false
 	printCommands := func(place overview.Place, indent string) {
 		for _, command := range place.Commands {
 			fmt.Fprintln(out, indent+command)
-			hasCommands = true
+			lacksPassword = lacksPassword || repeated.lackPassword(place)
 		}
 	}
 	for _, place := range answer.Matches() {
@@ -160,8 +160,8 @@ func printAnswer(out io.Writer, answer *overview.Answer, timeout time.Duration, 
 		printWrapped(out, indent, indent+indent, cell{text: gap})
 		printCommands(place, indent+indent)
 	}
-	if hasCommands && commandsLackPassword {
-		printWrapped(out, "", "", cell{text: "The URLs in these commands lack their passwords, so add them.", style: dim})
+	if lacksPassword {
+		printWrapped(out, "", "", cell{text: "These commands have no passwords, so complete their URLs.", style: dim})
 	}
 	for _, sentence := range answer.NotSearched {
 		printWrapped(out, "", "", cell{text: sentence, style: dim})

@@ -9,15 +9,17 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/redact"
 	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
 // serverFlags repeat the flags that chose the broker and the database, for a suggested command.
-// Each flag is followed by a space.
-type serverFlags struct {
-	broker, database string
-	lacksPassword    bool // a password was left out
+type serverFlags struct{ broker, database repeatedFlags }
+
+type repeatedFlags struct {
+	text          string // each flag is followed by a space
+	lacksPassword bool
 }
 
 // repeatServerFlags takes only the flags of the command line. The variables and the file also apply
@@ -30,19 +32,33 @@ func repeatServerFlags(parsed *kong.Context) (repeated serverFlags) {
 		}
 		switch flag.Name {
 		case "config":
-			repeated.broker += repeated.format(flag)
-			repeated.database += repeated.format(flag)
+			repeated.broker.add(flag)
+			repeated.database.add(flag)
 		case "url", "management-url", "ca", "cert", "key", "failed-queues":
-			repeated.broker += repeated.format(flag)
+			repeated.broker.add(flag)
 		case "database", "schema":
-			repeated.database += repeated.format(flag)
+			repeated.database.add(flag)
 		}
 	}
 	return repeated
 }
 
-// format returns a flag with its value, and notes if it has left out a password.
-func (s *serverFlags) format(flag *kong.Flag) string {
+// lackPassword reports whether the commands of a place need a password that was left out.
+func (s serverFlags) lackPassword(place overview.Place) bool {
+	if slices.Contains([]overview.PlaceKind{overview.Timers, overview.Outbox, overview.Schedules}, place.Kind) {
+		return s.database.lacksPassword
+	}
+	return s.broker.lacksPassword
+}
+
+func (r *repeatedFlags) add(flag *kong.Flag) {
+	text, lacksPassword := formatWithoutPassword(flag)
+	r.text += text + " "
+	r.lacksPassword = r.lacksPassword || lacksPassword
+}
+
+// formatWithoutPassword returns a flag with its value, and whether it has left out a password.
+func formatWithoutPassword(flag *kong.Flag) (_ string, lacksPassword bool) {
 	name := "--" + flag.Name
 	values, isList := reflect.TypeAssert[[]string](flag.Target)
 	if !isList {
@@ -53,9 +69,9 @@ func (s *serverFlags) format(flag *kong.Flag) string {
 		for i, value := range values {
 			var ok bool
 			values[i], ok = withoutPassword(value)
-			s.lacksPassword = s.lacksPassword || values[i] != value
+			lacksPassword = lacksPassword || values[i] != value
 			if !ok {
-				return name + " <url> " // a shell refuses to run this placeholder
+				return name + " <url>", true // a shell refuses to run this placeholder
 			}
 		}
 	}
@@ -64,9 +80,9 @@ func (s *serverFlags) format(flag *kong.Flag) string {
 		value = kong.JoinEscaped(values, ',')
 	}
 	if value == "" {
-		return name + "= "
+		return name + "=", lacksPassword
 	}
-	return suggest.Flag(name, value) + " "
+	return suggest.Flag(name, value), lacksPassword
 }
 
 var (
@@ -80,11 +96,20 @@ var (
 // withoutPassword removes the passwords from a URL or a connection string of PostgreSQL. The result
 // is not ok if a password could hide in another part of the text.
 func withoutPassword(text string) (_ string, ok bool) {
-	if !urlScheme.MatchString(text) {
-		return settingsWithoutPassword(text)
+	if urlScheme.MatchString(text) {
+		text, ok = urlWithoutPassword(text)
+	} else {
+		text, ok = settingsWithoutPassword(text)
 	}
+	if !ok || passwordInSetting.MatchString(text) {
+		return "", false
+	}
+	return text, true
+}
+
+func urlWithoutPassword(text string) (_ string, ok bool) {
 	u, err := url.Parse(text)
-	if err != nil || redact.Mangled(text) || redact.Ambiguous(text) {
+	if err != nil || redact.Ambiguous(text) {
 		return "", false
 	}
 	query, err := url.ParseQuery(u.RawQuery)

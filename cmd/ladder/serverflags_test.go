@@ -15,13 +15,12 @@ func TestOnlyTheFlagsOfTheCommandLineAreRepeated(t *testing.T) { // no t.Paralle
 	for line, want := range map[string]serverFlags{
 		"--levels 3 --timeout 1m": {},
 		"--schema shop --url amqp://me:hidden@a/eu --url amqp://b/eu --database postgres://db/shop": {
-			broker:        "--url 'amqp://me@a/eu,amqp://b/eu' ",
-			database:      "--database postgres://db/shop --schema shop ",
-			lacksPassword: true,
+			broker:   repeatedFlags{"--url 'amqp://me@a/eu,amqp://b/eu' ", true},
+			database: repeatedFlags{"--database postgres://db/shop --schema shop ", false},
 		},
-		"--management-url= --failed-queues dead,it's": {broker: `--failed-queues 'dead,it'\''s' --management-url= `},
-		"--config ladder.json":                        {broker: "--config ladder.json ", database: "--config ladder.json "},
-		"--url amqp://me:hid@d/en@broker":             {broker: "--url <url> ", lacksPassword: true},
+		"--management-url= --failed-queues dead,it's": {broker: repeatedFlags{`--failed-queues 'dead,it'\''s' --management-url= `, false}},
+		"--config ladder.json":                        {repeatedFlags{"--config ladder.json ", false}, repeatedFlags{"--config ladder.json ", false}},
+		"--url amqp://me:hid@d/en@broker":             {broker: repeatedFlags{"--url <url> ", true}},
 	} {
 		parser, err := kong.New(new(generalFlags), kong.Bind(configCache{texts: map[string][]byte{}}))
 		require.NoError(t, err)
@@ -35,6 +34,7 @@ func TestWithoutPassword(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"amqps://me:hid%40den@broker:5671/%2F?heartbeat=5":        "amqps://me@broker:5671/%2F?heartbeat=5",
+		"postgres://me:hidden@a:5432,b:5432/shop":                 "postgres://me@a:5432,b:5432/shop",
 		"amqp://:hidden@broker":                                   "amqp://@broker",
 		"https://me:hidden@broker/rabbit?access_token=hidden":     "https://me@broker/rabbit",
 		"postgres://db/shop?options=-c%20a%3Db&password=hidden":   "postgres://db/shop?options=-c%20a%3Db",
@@ -54,6 +54,8 @@ func TestWithoutPassword(t *testing.T) {
 		" amqp://me:hidden@broker?a=b",
 		"host=db password=hid den",
 		"me:hidden@broker",
+		"host=db\vpassword=hidden",
+		"dbname= password=hidden",
 	} {
 		_, ok := withoutPassword(text)
 		assert.False(t, ok, text)
