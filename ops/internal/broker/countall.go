@@ -18,8 +18,7 @@ const (
 	countBatchSize = 64
 	// countBatchTimeout is how long CountAll waits for a batch, apart from its round trips.
 	countBatchTimeout = time.Second
-	// minBatchChannels is the least channel limit at which a session can do without the channel of
-	// a batch that hangs.
+	// With fewer channels than minBatchChannels, a batch that hangs would block all other calls.
 	minBatchChannels = 8
 )
 
@@ -27,8 +26,8 @@ const (
 // for each batch, on one channel.
 //
 // The result has only answers that are beyond doubt. CountAll gives up at the first refusal or
-// silence, but never ends the session. The caller can therefore ask for the other queues singly,
-// and learn what is wrong with them.
+// silence, and leaves the session open. The caller can therefore ask for the other queues singly,
+// and learn what is wrong with them. A batch that hangs keeps its channel meanwhile.
 func CountAll(ctx context.Context, sess *session.Session, queues []string) map[string]amqp.Queue {
 	counted := map[string]amqp.Queue{}
 	if limit, _ := sess.ChannelLimit(); limit < minBatchChannels {
@@ -39,15 +38,16 @@ func CountAll(ctx context.Context, sess *session.Session, queues []string) map[s
 		return ok
 	}
 	for batch := range slices.Chunk(queues, countBatchSize) {
-		// One slow queue makes the answers behind its own late too, so ask again for those.
-		for left := slices.Clone(batch); len(left) > 0; left = slices.DeleteFunc(left, isCounted) {
-			answers, err := countBatch(ctx, sess, slices.Clone(left))
+		for len(batch) > 0 {
+			answers, err := countBatch(ctx, sess, batch)
 			for _, state := range answers {
 				counted[state.Name] = state
 			}
-			if err != nil || !slices.ContainsFunc(left, isCounted) {
+			if err != nil || !slices.ContainsFunc(batch, isCounted) {
 				return counted
 			}
+			// One slow queue makes the answers behind its own late too, so ask again for those.
+			batch = slices.DeleteFunc(slices.Clone(batch), isCounted)
 		}
 	}
 	return counted
@@ -76,7 +76,7 @@ func countBatch(ctx context.Context, sess *session.Session, queues []string) (in
 	return inTime, err
 }
 
-// declareTogether sends on answers all but the doubtful zeros. Each answer names its queue.
+// declareTogether passes on each answer, except a late zero. An answer names its queue.
 func declareTogether(ch *amqp.Channel, queues []string, roundTrip time.Duration, answers chan<- amqp.Queue) error {
 	asked := time.Now()
 	return Overlap(queues, func(name string) error {
@@ -92,6 +92,9 @@ func declareTogether(ch *amqp.Channel, queues []string, roundTrip time.Duration,
 // Overlap makes a call for each queue at once, so that calls on one channel share a round trip. It
 // returns one of their errors. The calls get each other's answers and errors, so they must all be of
 // one kind. amqp091-go does not promise that calls may overlap, so the tests of CountAll check that.
+//
+// A refusal can close the channel while calls are still being sent. The session drops their frames,
+// which would otherwise make the broker close the connection.
 func Overlap(queues []string, call func(queue string) error) error {
 	errs := make([]error, len(queues))
 	var calls sync.WaitGroup
