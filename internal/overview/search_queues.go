@@ -187,12 +187,12 @@ func (s Search) runScans(ctx context.Context, scans []*queueScan, progress *sear
 
 // lockAndScan returns why the queue was not searched whole, or "".
 func (s Search) lockAndScan(ctx context.Context, o *ops.Operator, scan *queueScan) string {
+	if scan.isUncounted { // reading could block
+		return "the queue has no leader, or does not answer"
+	}
 	if ctx.Err() != nil {
 		scan.OutOfTime = true
 		return outOfTime
-	}
-	if scan.isUncounted { // reading could block
-		return "the queue has no leader, or does not answer"
 	}
 	if s.LockQueue != nil {
 		unlock, err := s.LockQueue(ctx, scan.Name)

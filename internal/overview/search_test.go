@@ -58,6 +58,15 @@ func TestTheJournalIsNotSaidToLackABody(t *testing.T) {
 		"In the journal, only IDs, keys and errors were searched, and none matches in: waiting retries, history.", answer.NoMatch())
 }
 
+func TestMoreTimeIsNoRemedyForAQueueWithoutALeader(t *testing.T) {
+	t.Parallel()
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	scan := &queueScan{isUncounted: true}
+	assert.Contains(t, Search{}.lockAndScan(ended, nil, scan), "no leader")
+	assert.False(t, scan.OutOfTime)
+}
+
 func TestEqualGapsAreJoined(t *testing.T) {
 	t.Parallel()
 	gap := func(queue, reason string, isOutOfTime bool) Place {
