@@ -86,13 +86,15 @@ func TestFaultRoundTripsHardlyGrowWithTheQueues(t *testing.T) {
 		return last
 	}
 	few := map[string]cost{
-		"status":    awaitCost("status", cost{roundTrips: 100, requests: 100, channels: 25}),
-		"verify":    awaitCost("verify", cost{roundTrips: 60, requests: 50, channels: 6}),
-		"find ada@": awaitCost("find ada@", cost{roundTrips: 100, requests: 60, channels: 16}),
+		"status":    awaitCost("status", cost{roundTrips: 130, requests: 100, channels: 25}),
+		"verify":    awaitCost("verify", cost{roundTrips: 70, requests: 50, channels: 6}),
+		"find ada@": awaitCost("find ada@", cost{roundTrips: 110, requests: 60, channels: 16}),
 	}
 
+	// While a longer listing is under way, the journal's round trips can add to the chain. Asking for
+	// each queue would add 80 or more.
 	declare(31, 120)
 	for line, before := range few {
-		awaitCost(line, cost{roundTrips: before.roundTrips + 10, requests: before.requests + 6, channels: before.channels + 2})
+		awaitCost(line, cost{roundTrips: before.roundTrips + 20, requests: before.requests + 6, channels: before.channels + 2})
 	}
 }

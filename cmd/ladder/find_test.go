@@ -434,7 +434,7 @@ func TestFindJoinsEqualGaps(t *testing.T) {
 }
 
 // A user's limits count for all connections together.
-func TestFindKeepsToAUsersLimits(t *testing.T) {
+func TestFindAndStatusKeepToAUsersLimits(t *testing.T) {
 	t.Parallel()
 	s := newFindFixture(t)
 	for i := range 12 {
@@ -448,6 +448,7 @@ func TestFindKeepsToAUsersLimits(t *testing.T) {
 	require.NoError(t, broker.LimitChannels(t.Context(), uri.Username, 10))
 	require.NoError(t, broker.LimitConnections(t.Context(), uri.Vhost, 6+1)) // the test has one
 	s.withURL(address).awaitAnswer("never-sent", exitFindings, "No match in: 14 failed queues")
+	s.withURL(address).awaitOutput("status", "\ntimeout", "the reasons of the messages in queue-6.failed, queue-7.failed, queue-8.failed, queue-9.failed\n")
 	for i := range 12 {
 		eventually(t, func() bool { return fixture.MessagesIn(t, s.ch, fmt.Sprintf("queue-%d.failed", i)) == 40 })
 	}

@@ -25,9 +25,15 @@ const (
 	maxGroupedTotal  = 2 * overview.MaxGroupedMessages
 )
 
+// concurrentGroupings fits a user's limits of six connections and ten channels.
+const concurrentGroupings = 4
+
 // readGroups reads failed queues and the parking queue. It skips a queue if reading could harm its
-// messages, or if a replay seems to be running.
-func readGroups(ctx context.Context, o *ops.Operator, r *ops.Report, queues []ops.FailedQueue) *messageGroups {
+// messages, or if a replay seems to be running. The timeout limits each read, and also the time in
+// which reads begin.
+func readGroups(ctx context.Context, o *ops.Operator, r *ops.Report, queues []ops.FailedQueue, timeout time.Duration) *messageGroups {
+	slots := make(chan struct{}, concurrentGroupings)
+	began := time.Now()
 	groups := &messageGroups{byQueue: map[string][]overview.Group{}, readAt: r.Taken}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -42,9 +48,16 @@ func readGroups(ctx context.Context, o *ops.Operator, r *ops.Report, queues []op
 		if q.Limited || hasOtherReader || slices.Contains(r.Uncounted, q.Queue) {
 			continue
 		}
+		slots <- struct{}{}
+		if time.Since(began) >= timeout {
+			break
+		}
 		started++
 		budget -= q.Ready
 		wg.Go(func() {
+			defer func() { <-slots }()
+			ctx, cancel := context.WithTimeout(ctx, timeout)
+			defer cancel()
 			scan, _ := overview.ScanGroups(ctx, o, q.Queue) // "failed list" explains an error
 			mu.Lock()
 			defer mu.Unlock()

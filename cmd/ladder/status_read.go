@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -44,9 +45,9 @@ func (r *statusReader) read(ctx context.Context) (*status, error) {
 	if r.onlyQueue == "" {
 		queues = append(parkingQueueOf(found.Report), queues...)
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.flags.shortTimeout())
-	defer cancel()
-	r.groups = readGroups(ctx, r.operator, found.Report, queues)
+	o, closeConnections := inside.Of(r.operator).ReusingConnections(ctx, r.operator)
+	defer closeConnections()
+	r.groups = readGroups(ctx, o, found.Report, queues, r.flags.shortTimeout())
 	r.report = found.Report
 	return newStatus(r.operator.Ladder(), found, r.groups, r.onlyQueue), nil
 }

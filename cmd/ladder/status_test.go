@@ -240,7 +240,7 @@ func TestStatusNamesWhatItHasNotRead(t *testing.T) {
 		{Queue: "large", Ready: 10_001}, {Queue: "replayed", Ready: 5, Unacknowledged: 1}, {Queue: "limited", Ready: 2, Limited: true}, {Queue: "silent", Ready: 1},
 	}
 	s.Uncounted = []string{"silent"}
-	groups := readGroups(t.Context(), nil, s.Report, s.FailedQueues) // reading would panic
+	groups := readGroups(t.Context(), nil, s.Report, s.FailedQueues, time.Minute) // reading would panic
 	shown := newStatusJSON(newStatus(s.ladder, s.inspection, groups, ""))
 	assert.Equal(t, []string{"the reasons of the messages in large, replayed, limited, silent", failuresUnseen}, shown.Unseen)
 	assert.True(t, hasFinding(shown.Problems, "ladder-slow"))
