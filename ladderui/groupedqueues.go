@@ -112,6 +112,9 @@ func (h *handler) groupQueues(r *request, queues []queue, stats map[string]ops.B
 
 // scanQueues sets the groups of as many queues as it can start to scan within groupingTimeout.
 func (h *handler) scanQueues(r *request, queues map[*groupedQueue]queueVersion) {
+	if len(queues) == 0 {
+		return
+	}
 	var wg sync.WaitGroup
 	readers := make(chan struct{}, maxConcurrentScans)
 	began := time.Now()
