@@ -3,6 +3,7 @@ package overview
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -88,7 +89,7 @@ func TestEqualGapsAreJoined(t *testing.T) {
 
 	few := []Place{refused, gap("c", "refused", false), gap("d", "refused", false)}
 	assert.Equal(t, few, newAnswer("x", Answer{Places: few}).JoinedGaps(), "each keeps its command")
-	many := append(few, gap("e", "refused", false))
+	many := slices.Concat(few, []Place{gap("e", "refused", false)})
 	assert.Equal(t, []Place{{Kind: AllQueues, Gap: "b, c, d, e: refused"}}, newAnswer("x", Answer{Places: many}).JoinedGaps())
 }
 
