@@ -3,6 +3,7 @@ package broker
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -18,6 +19,10 @@ const (
 	countBatchSize = 64
 	// countBatchTimeout is how long CountAll waits for a batch, apart from its round trips.
 	countBatchTimeout = time.Second
+	// CountAll waits longer while answers keep coming within trickleInterval, as they do on a narrow
+	// line. The caller's next count would wait behind the batch there, and its queue would get the
+	// blame. Queues that do not answer cause longer intervals.
+	trickleInterval = session.CountTimeout * 4 / 5
 	// With fewer channels than minBatchChannels, a batch that hangs would block all other calls.
 	minBatchChannels = 8
 )
@@ -53,37 +58,51 @@ func CountAll(ctx context.Context, sess *session.Session, queues []string) map[s
 	return counted
 }
 
-// countBatch returns the clear answers that arrive in time. The calls for the others go on until
-// the broker answers them or the session ends.
-func countBatch(ctx context.Context, sess *session.Session, queues []string) (inTime []amqp.Queue, err error) {
-	ctx, cancel := context.WithTimeout(ctx, countBatchTimeout+2*sess.RoundTrip())
-	defer cancel()
-	answers := make(chan amqp.Queue, len(queues))
-	done := make(chan error, 1)
+var errSlowBatch = errors.New("the batch is slow")
+
+// countBatch returns the clear answers. After an error, the calls for the other queues can go on
+// until the broker answers them or the session ends.
+func countBatch(ctx context.Context, sess *session.Session, queues []string) (counted []amqp.Queue, err error) {
+	answers := make(chan countAnswer, len(queues))
+	var batchErr error // valid once answers is closed
 	go func() {
-		done <- sess.PipelineBestEffort(ctx, func(ch *amqp.Channel, _ bool) error {
+		defer close(answers)
+		batchErr = sess.PipelineBestEffort(ctx, func(ch *amqp.Channel, _ bool) error {
 			return declareTogether(ch, queues, sess.RoundTrip(), answers)
 		})
 	}()
-	select {
-	case err = <-done:
-	case <-ctx.Done():
-		err = ctx.Err()
+	end := time.Now().Add(countBatchTimeout + 2*sess.RoundTrip())
+	for {
+		select {
+		case answer, isOpen := <-answers:
+			switch {
+			case !isOpen && time.Now().After(end):
+				return counted, errSlowBatch
+			case !isOpen:
+				return counted, batchErr
+			case answer.Messages > 0 || !answer.isLate:
+				counted = append(counted, answer.Queue)
+			}
+		case <-time.After(max(time.Until(end), trickleInterval)):
+			return counted, errSlowBatch
+		case <-ctx.Done():
+			return counted, ctx.Err()
+		}
 	}
-	for range len(answers) {
-		inTime = append(inTime, <-answers)
-	}
-	return inTime, err
 }
 
-// declareTogether passes on each answer, except a late zero. An answer names its queue.
-func declareTogether(ch *amqp.Channel, queues []string, roundTrip time.Duration, answers chan<- amqp.Queue) error {
+// A countAnswer names its queue.
+type countAnswer struct {
+	amqp.Queue
+	isLate bool
+}
+
+func declareTogether(ch *amqp.Channel, queues []string, roundTrip time.Duration, answers chan<- countAnswer) error {
 	asked := time.Now()
 	return Overlap(queues, func(name string) error {
 		state, err := ch.QueueDeclarePassive(name, true, false, false, false, nil)
-		isDoubtful := state.Messages == 0 && isLate(time.Since(asked), roundTrip)
-		if err == nil && !isDoubtful {
-			answers <- state
+		if err == nil {
+			answers <- countAnswer{state, isLate(time.Since(asked), roundTrip)}
 		}
 		return err
 	})

@@ -66,6 +66,24 @@ func TestCountAllLeavesATroubledQueueToTheCaller(t *testing.T) {
 	}
 }
 
+func TestCountAllWaitsForANarrowLineButNotForSlowQueues(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		timeOf := func(kind string) time.Duration {
+			s := newFakeBroker(0).open(t)
+			var queues []string
+			for _, number := range numbered(30) {
+				queues = append(queues, kind+number)
+			}
+			began := time.Now()
+			broker.CountAll(t.Context(), s, queues)
+			return time.Since(began)
+		}
+		assert.Equal(t, 3*time.Second, timeOf("narrow"), "one whole batch")
+		assert.LessOrEqual(t, timeOf("slow"), 1200*time.Millisecond)
+	})
+}
+
 func TestCountAllSparesTheLastChannels(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

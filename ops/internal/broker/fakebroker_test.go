@@ -25,6 +25,7 @@ import (
 // queue's name says how it behaves:
 //   - "7" has seven messages, and so on.
 //   - "slow" gets zeros after RabbitMQ's timeout, like a quorum queue that does not answer.
+//   - "narrow" takes 100 ms, as any call does on a narrow line.
 //   - "silent" blocks its channel, like a classic queue on a frozen node.
 //   - "secret" is refused.
 type fakeBroker struct {
@@ -127,6 +128,8 @@ func (b *fakeBroker) declare(ctx context.Context, conn net.Conn, channel byte, n
 		return false
 	case name == "silent":
 		<-ctx.Done()
+	case strings.HasPrefix(name, "narrow"):
+		_ = await.Sleep(ctx, 100*time.Millisecond)
 	case strings.HasPrefix(name, "slow"):
 		_ = await.Sleep(ctx, session.CountTimeout)
 	}

@@ -13,6 +13,9 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
+// A count that times out with less than minCountTime of the budget left says nothing about its queue.
+const minCountTime = time.Second
+
 // A counter counts a list of queues by AMQP, and records in a snapshot which of them do not answer.
 type counter struct {
 	client   *broker.Client
@@ -36,7 +39,9 @@ func newCounter(ctx context.Context, client *broker.Client, sess *session.Sessio
 		isExpected := s.Queue[name].Name != "" || s.isListed(name) || slices.Contains(unlistedLevels, name)
 		return !isExpected || s.IsUnavailable(name) || s.IsDown(s.Queue[name])
 	}
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout(ctx, client))
+	// If the budget ends the batch, so little of it is left that the next count is out of time.
+	left := deadline.Remaining(ctx)
+	ctx, cancel := context.WithTimeout(ctx, max(left-minCountTime, left/2))
 	defer cancel()
 	c.answers = broker.CountAll(ctx, sess, slices.DeleteFunc(slices.Clone(queues), mayFail))
 	return c
@@ -83,7 +88,7 @@ func (c *counter) countWithTimeout(ctx context.Context, queue string) (amqp.Queu
 			return state, err
 		}
 	}
-	if depths.OutOfTime = deadline.Remaining(ctx) < time.Second; !depths.OutOfTime {
+	if depths.OutOfTime = deadline.Remaining(ctx) < minCountTime; !depths.OutOfTime {
 		depths.TimedOut = append(depths.TimedOut, queue)
 		depths.Aborted = len(depths.TimedOut) >= broker.MaxTimedOutQueues || limited.Err() != nil // the timeout ends the session
 	}
