@@ -56,7 +56,6 @@ func (h *handler) replayCorrected(r *request, q queue, m *message, typed string)
 	}
 	ctx, cancel := r.detachedContext()
 	defer cancel()
-	defer h.countsCache.invalidate()
 	operator := h.auditedOperator(r, describeIDs([]string{m.Name()}))
 	matches := func(d *ladder.Delivery) bool { return newFailedMessage(d).Key == m.Key }
 	result, err := operator.CorrectFailed(ctx, q.Name, matches, []byte(typed))

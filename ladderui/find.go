@@ -35,7 +35,7 @@ func (h *handler) showFind(r *request) (_ any, err error) {
 		Timeout:     findTimeout,
 		ReadJournal: h.readJournal,
 		LockQueue: func(ctx context.Context, queue string) (func(), error) {
-			return h.queueLocks.lock(ctx, queue, findLockTimeout)
+			return h.lockMessages(ctx, queue, findLockTimeout)
 		},
 		Progress: func(done, total int) {
 			r.writeProgress(fmt.Sprintf("Searched %s of %s.", humanize.Number(done), humanize.Count(total, "place")))
@@ -50,7 +50,6 @@ func (h *handler) showFind(r *request) (_ any, err error) {
 		}
 	}
 	page.Answer, err = search.Run(r.Context())
-	h.countsCache.invalidate() // queue lengths cached during the search miss its unacked messages
 	return page, err
 }
 

@@ -124,8 +124,6 @@ func (h *handler) scanQueues(r *request, queues map[*groupedQueue]queueVersion) 
 		wg.Go(func() {
 			readers <- struct{}{}
 			defer func() { <-readers }()
-			// Queue lengths that are cached during the scan miss the scan's unacked messages.
-			defer h.countsCache.invalidate()
 			if time.Since(began) > groupingTimeout {
 				return
 			}
@@ -196,7 +194,7 @@ func (g *groupedQueue) setGroups(r cachedGroups) {
 // scanAndGroup waits for the lock, scanAndGroup returns that request's result.
 func (h *handler) scanAndGroup(ctx context.Context, o *ops.Operator, q queue, version queueVersion) (cachedGroups, error) {
 	asked := time.Now()
-	unlock, err := h.queueLocks.lock(ctx, q.Name, 5*shortLockTimeout)
+	unlock, err := h.lockMessages(ctx, q.Name, 5*shortLockTimeout)
 	if err != nil {
 		return cachedGroups{}, err
 	}

@@ -89,7 +89,7 @@ func (h *handler) inspectBroker(ctx context.Context) (*ops.Report, error) {
 		return h.Operator.Survey(ctx)
 	}
 	defer unlockLevels()
-	unlockParking, err := h.queueLocks.lock(ctx, h.Operator.Ladder().ParkingQueue(), shortLockTimeout)
+	unlockParking, err := h.lockMessages(ctx, h.Operator.Ladder().ParkingQueue(), shortLockTimeout)
 	if err != nil {
 		return h.Operator.Survey(ctx)
 	}
@@ -107,8 +107,7 @@ func (h *handler) inspectForRenewal(ctx context.Context) (inspection, error) {
 	counts, err := h.queueCounts(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
-			h.brokerLostAt.Store(new(time.Now()))
-			h.surveyCache.invalidate()
+			h.afterLosingBroker()
 		}
 		return inspection{}, err
 	}

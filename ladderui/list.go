@@ -76,9 +76,7 @@ func (h *handler) showMessages(r *request) (any, error) {
 	if r.isPost() {
 		r.writeResult(h.replayOrDropOne(r, q, page.Selection))
 	}
-	err = h.fillListPage(r, page)
-	h.countsCache.invalidate() // queue lengths cached during the scan miss the scan's unacked messages
-	return page, err
+	return page, h.fillListPage(r, page)
 }
 
 // fillListPage scans the queue to fill the page. It keeps only the messageKeys of messages on other

@@ -24,12 +24,10 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/deadline"
-	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/ops"
 	"github.com/rabbitladder/ladder/timer"
 )
@@ -160,10 +158,12 @@ func newHandler(config Config) (*handler, error) {
 		return nil, fmt.Errorf("%w: Timers and Database: only one is set, the page with timers needs both", ladder.ErrInvalidConfig)
 	}
 	return &handler{
-		Config:      config,
-		serving:     context.Background(),
-		journal:     config.Operator.JournalReader(time.Time{}),
-		surveyCache: cache[inspection]{minAge: surveyInterval},
+		Config:  config,
+		serving: context.Background(),
+		caches: caches{
+			journal:     config.Operator.JournalReader(time.Time{}),
+			surveyCache: cache[inspection]{minAge: surveyInterval},
+		},
 	}, nil
 }
 
@@ -178,29 +178,12 @@ var errDatabaseTimeout = errors.New("the database has not answered within 30 sec
 
 type handler struct {
 	Config
+	caches
 	serving     context.Context // ends when Serve begins to shut down
 	crossOrigin http.CrossOriginProtection
-	queueLocks  keyedLock // by queue name; held while a request reads the queue's messages
+	queueLocks  keyedLock // by queue name; see lockMessages
 	taskLocks   keyedLock // by task: "glance" fetches queue lengths, "levels" reads the delay queues, "find" searches the database
 	forms       formDeduplicator
-
-	// The fields below are only for caching. No request depends on an earlier one.
-	background       backgroundTasks
-	journal          *ops.JournalReader
-	hasJournal       atomic.Bool
-	journalMissingAt atomic.Pointer[time.Time] // when the broker last reported that there is no journal
-	countsCache      cache[*ops.Report]
-	lastReport       atomic.Pointer[ops.Report]  // gives the header the names of the cluster and vhost
-	recentCounts     atomic.Pointer[datedReport] // the last report, unless a change has outdated it
-	surveyCache      cache[inspection]
-	lastInspection   atomic.Pointer[datedReport] // the last result of Inspect
-	overviewLoadedAt atomic.Pointer[time.Time]
-	brokerLostAt     atomic.Pointer[time.Time] // when a renewal last failed to reach the broker
-	journalCache     cache[*overview.Journal]
-	timerCache       cache[timerSummary]
-	statsCaches      [len(periods)]cache[map[string]ops.Backlog]
-	groupCache       groupCache
-	lastFindingCount atomic.Pointer[findingCount]
 }
 
 // responseHeaders forbid inline scripts and styles, and embedding in other sites.
@@ -335,7 +318,7 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 	if redirect := pages[name].redirect; redirect != nil && r.isPost() {
 		var to template.URL
 		if to, failure = redirect(h, r); to != "" {
-			h.timerCache.invalidate()
+			h.afterChange(r.FormValue("queue"), pages[name].needsTimers)
 			w.Header().Set("Location", string(to)) // http.Redirect would need to know the mount path
 			w.WriteHeader(http.StatusSeeOther)
 			_, _ = out.Write(nil) // extends the write deadline
@@ -347,7 +330,7 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 		if !begun {
 			begun = true
 			if r.isPost() {
-				h.invalidateCaches(r, name)
+				h.afterChange(r.FormValue("queue"), pages[name].needsTimers)
 			}
 			_, _ = out.Write(render("top", h.newPageHeader(r, name)))
 		}
@@ -386,20 +369,6 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 		last.Err = err
 	}
 	write("bottom", last)
-}
-
-// invalidateCaches discards the cached data that a POST to the named page may have made stale.
-func (h *handler) invalidateCaches(r *request, name string) {
-	h.countsCache.invalidate()
-	h.recentCounts.Store(nil)
-	h.surveyCache.invalidate()
-	h.groupCache.invalidate(r.FormValue("queue"))
-	if r.brokerReport == nil { // otherwise this request has just inspected the ladder and updated the count
-		h.lastFindingCount.Store(nil)
-	}
-	if pages[name].needsTimers {
-		h.timerCache.invalidate()
-	}
 }
 
 func render(name string, data any) []byte {

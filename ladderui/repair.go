@@ -17,7 +17,6 @@ import (
 func (h *handler) handleOverviewButton(r *request) (done string, err error) {
 	ctx, cancel := r.detachedContext()
 	defer cancel()
-	defer h.countsCache.invalidate()
 	action, escaped, _ := strings.Cut(r.PostForm.Get("do"), " ")
 	queue, err := url.QueryUnescape(escaped)
 	switch {
@@ -65,6 +64,7 @@ func (h *handler) realign(r *request) (done string, err error) {
 		return "", err
 	}
 	defer unlock()
+	defer h.afterReading()
 	ctx, cancel := r.detachedContext()
 	defer cancel()
 	progress := r.progressCounter("Realigned")

@@ -105,7 +105,6 @@ func (h *handler) replayOrDrop(r *request, q queue, s selection, action messageA
 		stop := context.AfterFunc(h.serving, func() { interrupt(fmt.Errorf("%w, so the remaining messages stay in their queue", errStopped)) })
 		defer stop()
 	}
-	defer h.countsCache.invalidate()
 	progress := r.progressCounter("Checked")
 	if action.rate > 0 {
 		progress = func(int) {} // a count would mislead: messages are read long before they are sent
