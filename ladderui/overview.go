@@ -47,12 +47,8 @@ type reasonsSection struct {
 	Unseen     []string
 }
 
-// showOverview shows the findings, totals, queues and failure reasons. On a POST, it first performs
-// the requested action, such as pausing a queue.
+// showOverview shows the findings, totals, queues and failure reasons.
 func (h *handler) showOverview(r *request) (any, error) {
-	if r.isPost() {
-		r.writeResult(h.handleOverviewButton(r))
-	}
 	waitForExtras := h.startLoadingExtras(r.Context(), optionalDataTimeout)
 	report, findings, err := h.inspect(r)
 	if err == nil && hasFinding(report, ops.LadderMissing) {

@@ -23,6 +23,7 @@ import (
 	"io/fs"
 	"net"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
@@ -224,14 +225,17 @@ var pages = map[string]struct {
 	title string
 	// show returns the data for the page's template.
 	show func(*handler, *request) (any, error)
-	// redirect, if set, handles a POST that a reload must not repeat even without JavaScript. It
-	// returns the URL to redirect to, or "" to let the show function render the page as usual.
-	redirect    func(*handler, *request) (template.URL, error)
+	// redirect, if set, handles a POST that leads to another address. It returns that address, or ""
+	// to leave the request to act and show.
+	redirect func(*handler, *request) (template.URL, error)
+	// act, if set, performs the action of a POST. The answer is either a redirect to the same
+	// address, or the result and then the page.
+	act         func(*handler, *request) (outcome, error)
 	needsTimers bool
 	// progress, if set, is shown at once on a GET. The other pages show their own progress texts.
 	progress string
 }{
-	"":          {title: "Overview", show: (*handler).showOverview},
+	"":          {title: "Overview", show: (*handler).showOverview, act: (*handler).handleOverviewButton},
 	"queue":     {title: "Queue", show: (*handler).showQueue},
 	"retrying":  {title: "Retrying", show: (*handler).showRetrying},
 	"failed":    {title: "Failed", show: (*handler).showFailed},
@@ -240,10 +244,10 @@ var pages = map[string]struct {
 	"messages":  {title: "Messages", show: (*handler).showMessages, redirect: (*handler).redirectToConfirm, progress: readingQueue},
 	"confirm":   {title: "Replay or drop", show: (*handler).showConfirm, progress: readingQueue},
 	"message":   {title: "Message", show: (*handler).showMessage, progress: readingQueue},
-	"timers":    {title: "Timers", show: (*handler).showTimers, needsTimers: true, progress: askingDatabase},
+	"timers":    {title: "Timers", show: (*handler).showTimers, act: (*handler).changeTimer, needsTimers: true, progress: askingDatabase},
 	"prefix":    {title: "Cancel or move many timers", show: (*handler).showPrefix, redirect: (*handler).changeByPrefix, needsTimers: true, progress: askingDatabase},
 	"add":       {title: "Add timers", show: (*handler).showAddForm, redirect: (*handler).addTimers, needsTimers: true, progress: askingDatabase},
-	"schedules": {title: "Schedules", show: (*handler).showSchedules, redirect: (*handler).runNow, needsTimers: true, progress: askingDatabase},
+	"schedules": {title: "Schedules", show: (*handler).showSchedules, redirect: (*handler).runNow, act: (*handler).changeSchedule, needsTimers: true, progress: askingDatabase},
 	"find":      {title: "Find", show: (*handler).showFind, progress: "Searching."},
 	"findings":  {title: "Findings", show: (*handler).showFindings},
 	"explain":   {title: "Delayed", show: (*handler).showExplain},
@@ -314,21 +318,9 @@ func httpError(w http.ResponseWriter, status int, why string) {
 // only with the first part, so that the header's counts include the change that a POST has made.
 func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 	out := deadlineWriter{w}
-	var failure error
-	if redirect := pages[name].redirect; redirect != nil && r.isPost() {
-		var to template.URL
-		if to, failure = redirect(h, r); to != "" {
-			h.afterChange(r.FormValue("queue"), pages[name].needsTimers)
-			w.Header().Set("Location", string(to)) // http.Redirect would need to know the mount path
-			w.WriteHeader(http.StatusSeeOther)
-			_, _ = out.Write(nil) // extends the write deadline
-			return
-		}
-	}
-	begun := false
-	write := func(part string, data any) {
-		if !begun {
-			begun = true
+	r.write = func(part string, data any) {
+		if !r.hasBegunPage {
+			r.hasBegunPage = true
 			if r.isPost() {
 				h.afterChange(r.FormValue("queue"), pages[name].needsTimers)
 			}
@@ -337,16 +329,55 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 		_, _ = out.Write(render(part, data)) // errors can be ignored: a disconnect also ends the request's context
 		_ = http.NewResponseController(w).Flush()
 	}
-	r.write = write
-	if failure != nil {
-		write("error", failure)
+	switch {
+	case r.isPost():
+		if to := h.handlePost(w, r, name); to != "" {
+			h.afterChange(r.FormValue("queue"), pages[name].needsTimers)
+			w.Header().Set("Location", string(to)) // http.Redirect would need to know the mount path
+			w.WriteHeader(http.StatusSeeOther)
+			_, _ = out.Write(nil) // extends the write deadline
+			return
+		}
+	case !r.isRenewal:
+		showStoredResult(w, r)
 	}
+	h.writeContent(r, name)
+}
+
+// handlePost runs the page's functions redirect and act. It returns the address to redirect to, or ""
+// if the page must follow.
+func (h *handler) handlePost(w http.ResponseWriter, r *request, name string) template.URL {
+	page := pages[name]
+	if page.redirect != nil {
+		to, err := page.redirect(h, r)
+		if err != nil {
+			r.writeResult("", err)
+		}
+		if to != "" || err != nil {
+			return to
+		}
+	}
+	if page.act == nil {
+		return ""
+	}
+	done, err := page.act(h, r)
+	if err != nil || r.hasBegunPage || !r.wantsRedirect() {
+		r.writeOutcome(done, err)
+		return ""
+	}
+	storeResult(w, r, done)
+	here := url.URL{Path: "./" + name, RawQuery: r.URL.RawQuery}
+	return template.URL(here.String()) //nolint:gosec // G203: the address goes only into a header
+}
+
+// writeContent writes the page after the result of an action, if any.
+func (h *handler) writeContent(r *request, name string) {
 	// On a POST, writing this error would render the header before the change is made.
 	if err := checkParameters(r.URL.Query(), name); err != nil && !r.isPost() {
-		write("page error", err)
+		r.write("page error", err)
 	}
 	if progress := pages[name].progress; progress != "" && !r.isPost() {
-		write("progress", progress)
+		r.write("progress", progress)
 	}
 	if pages[name].needsTimers && !r.isPost() {
 		ctx, cancel := context.WithTimeoutCause(r.Context(), databaseTimeout, errDatabaseTimeout)
@@ -358,17 +389,17 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 		err = errDatabaseTimeout
 	}
 	if err != nil {
-		write("page error", err)
+		r.write("page error", err)
 	}
 	r.writeJournalError()
 	if content != nil {
-		write("page-"+name, content)
+		r.write("page-"+name, content)
 	}
 	last := notice{Refresh: renewalURL(r, name)}
 	if r.isRenewal {
 		last.Err = err
 	}
-	write("bottom", last)
+	r.write("bottom", last)
 }
 
 func render(name string, data any) []byte {

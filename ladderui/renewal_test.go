@@ -455,6 +455,7 @@ func TestAReloadDuringASlowAnswerRepeatsNoAction(t *testing.T) {
 		}
 	})
 	page := s.openURL(g.url+"queue?name=mailer", true)
+	eval[bool](page, `document.querySelector("#pause [name=redirect]").remove(), true`) // now the answer is a page, like that of a replay
 	eval[bool](page, `document.querySelector("#pause button").click(), true`)
 	require.True(t, testwait.Poll(stepLimit, func() bool {
 		isShown, _ := chromedp.Run(page.ctx, chromedp.Evaluate[bool](`!!document.querySelector(".done")`)) // it fails between two pages

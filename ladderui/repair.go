@@ -14,11 +14,12 @@ import (
 
 // handleOverviewButton pauses or resumes a queue, or realigns the ladder. Realigning puts waiting
 // messages back on schedule, for example after a broker restart.
-func (h *handler) handleOverviewButton(r *request) (done string, err error) {
+func (h *handler) handleOverviewButton(r *request) (outcome, error) {
 	ctx, cancel := r.detachedContext()
 	defer cancel()
 	action, escaped, _ := strings.Cut(r.PostForm.Get("do"), " ")
 	queue, err := url.QueryUnescape(escaped)
+	var done string
 	switch {
 	case err != nil:
 	case action == "pause":
@@ -27,14 +28,15 @@ func (h *handler) handleOverviewButton(r *request) (done string, err error) {
 		err = h.auditedOperator(r, "").Resume(ctx, queue)
 		done = queue + " is resumed. Its consumers start within five seconds."
 	case action == "realign":
-		return h.realign(r)
+		done, err = h.realign(r)
+		return outcome{Text: done}, err // a part may be done despite an error
 	default:
 		err = errUnknownAction(r)
 	}
 	if err != nil {
-		return "", err
+		return outcome{}, err
 	}
-	return done, nil
+	return outcome{Text: done}, nil
 }
 
 // pause pauses a queue for the duration that the user has entered, or else indefinitely.
@@ -68,8 +70,8 @@ func (h *handler) realign(r *request) (done string, err error) {
 	ctx, cancel := r.detachedContext()
 	defer cancel()
 	progress := r.progressCounter("Realigned")
-	result, err := h.auditedOperator(r, "").Realign(ctx, func(so ops.Result) { progress(so.Done) })
-	return describeResult(result, "back on time", err)
+	realigned, err := h.auditedOperator(r, "").Realign(ctx, func(so ops.Result) { progress(so.Done) })
+	return describeResult(realigned, "back on time", err)
 }
 
 // describeResult returns a sentence such as "3 messages replayed.", and joins err with the first

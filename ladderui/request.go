@@ -25,6 +25,7 @@ type request struct {
 	mayChange       bool
 	isRenewal       bool                        // an open page asks for itself again, so the request must read no messages
 	write           func(part string, data any) // renders the named template and flushes it to the browser
+	hasBegunPage    bool                        // write has sent the headers
 	journalErr      atomic.Pointer[error]       // a failure to record the change in the journal; cleared once shown
 	brokerReport    *ops.Report                 // nil until the request has fetched one; the page header reuses it
 	writingProgress bool                        // true during writeProgress, which can run in the middle of a broker call or a scan
@@ -56,16 +57,6 @@ func (r *request) runWithProgress(progress string, work func()) {
 	work()
 }
 
-// writeResult shows the result of a change at once, because the rest of the page may be slow or
-// fail.
-func (r *request) writeResult(done string, err error) {
-	r.write("done", done)
-	if err != nil {
-		r.write("error", err)
-	}
-	r.writeJournalError()
-}
-
 func (r *request) isPost() bool { return r.Method == http.MethodPost }
 
 // detachedContext returns the context for making a change. The context is not cancelled with the
@@ -84,19 +75,6 @@ func (r *request) progressCounter(verb string) func(n int) {
 			r.writeProgress(verb + " " + humanize.Count(n, "message") + ".")
 		}
 	}
-}
-
-// A keyResult tells the user the result of changing a timer or schedule. The template formats
-// backticks and times in Text. Key is a separate field so that it is shown verbatim.
-type keyResult struct{ Key, Text string }
-
-func (r *request) writeKeyResult(key, done string, err error) {
-	if err != nil {
-		r.write("error", err)
-	} else if done != "" {
-		r.write("keyed", keyResult{key, done})
-	}
-	r.writeJournalError()
 }
 
 // isOn parses a boolean URL parameter. Unknown values count as true.

@@ -28,11 +28,9 @@ type listedSchedule struct {
 
 func (s listedSchedule) Missed() bool { return s.Paused && time.Since(s.Next[0]) > 0 }
 
-// showSchedules lists schedules. On a POST, it first pauses, resumes or ends one.
 func (h *handler) showSchedules(r *request) (any, error) {
-	if query := r.URL.Query(); r.isPost() && r.PostForm.Get("do") != "run" {
-		r.writeKeyResult(h.changeSchedule(r))
-	} else if done := parseReceipt(query); done != nil && query.Has("ran") {
+	query := r.URL.Query()
+	if done := parseReceipt(query); done != nil && query.Has("ran") && !r.isPost() {
 		r.write("ran", struct {
 			*receipt
 			Key string
@@ -72,10 +70,12 @@ func (h *handler) listSchedules(ctx context.Context, page *schedulePage) (err er
 }
 
 // changeSchedule pauses, resumes or ends the schedule that a form names.
-func (h *handler) changeSchedule(r *request) (key, done string, err error) {
-	if key, err = url.QueryUnescape(r.PostForm.Get("key")); err != nil {
-		return "", "", err
+func (h *handler) changeSchedule(r *request) (outcome, error) {
+	key, err := url.QueryUnescape(r.PostForm.Get("key"))
+	if err != nil {
+		return outcome{}, err
 	}
+	var done string
 	var change func(context.Context, timer.DB, string, string) (bool, error)
 	var kind ops.ActionKind
 	switch r.PostForm.Get("do") {
@@ -92,18 +92,18 @@ func (h *handler) changeSchedule(r *request) (key, done string, err error) {
 		kind = actionEndSchedule
 		done = "is ended. A program that calls `Repeat` at its start creates it again."
 	default:
-		return "", "", errUnknownAction(r)
+		return outcome{}, errUnknownAction(r)
 	}
 	destination := r.PostForm.Get("destination")
 	if found, err := change(r.Context(), h.Database, destination, key); err != nil || !found {
-		return key, "", cmp.Or(err, errNoSchedule)
+		return outcome{}, cmp.Or(err, errNoSchedule)
 	}
 	h.auditedOperator(r, describeKeys(destination, key)).NoteAction(r.Context(), kind, 1)
-	return key, done, nil
+	return outcome{Key: key, Text: done}, nil
 }
 
 // runNow handles the button "Run now", which adds an extra run of a schedule. For other buttons it
-// returns "", and showSchedules handles them.
+// returns "", and changeSchedule handles them.
 func (h *handler) runNow(r *request) (template.URL, error) {
 	if r.PostForm.Get("do") != "run" {
 		return "", nil

@@ -27,7 +27,6 @@ type timerPage struct {
 	UnsendableDestinations []string        // destinations with timers that could not be published and are no longer retried
 	MoreUnsendable         bool
 	BackingOff             int // timers of all destinations whose next attempt is over 30 seconds away
-	ResendPrompt           *resendPrompt
 }
 
 // Runs returns the first run of each schedule in the selected period, for at most keysPerPage
@@ -51,13 +50,9 @@ func (t listedTimer) Text() string {
 	return text
 }
 
-// showTimers lists timers. On a POST, it first changes one.
 func (h *handler) showTimers(r *request) (_ any, err error) {
 	ctx := r.Context()
 	page := &timerPage{listing: newListing(r, "timers")}
-	if r.isPost() {
-		r.writeKeyResult(h.changeTimer(r, page))
-	}
 	if page.Destinations, err = h.Timers.Destinations(ctx, h.Database); err != nil {
 		return nil, err
 	}
@@ -175,12 +170,13 @@ func (h *handler) addForecast(ctx context.Context, page *timerPage, now time.Tim
 }
 
 // changeTimer cancels, moves or resends the timer that the form names.
-func (h *handler) changeTimer(r *request, page *timerPage) (key, done string, err error) {
-	ctx := r.Context()
+func (h *handler) changeTimer(r *request) (outcome, error) {
 	destination := r.PostForm.Get("destination")
-	if key, err = url.QueryUnescape(r.PostForm.Get("key")); err != nil {
-		return "", "", err
+	key, err := url.QueryUnescape(r.PostForm.Get("key"))
+	if err != nil {
+		return outcome{}, err
 	}
+	var done string
 	switch r.PostForm.Get("do") {
 	case "cancel":
 		done, err = h.cancelTimer(r, destination, key)
@@ -189,15 +185,13 @@ func (h *handler) changeTimer(r *request, page *timerPage) (key, done string, er
 	case "delete":
 		done, err = h.deleteUnsendable(r, destination, key)
 	case "resend":
-		if page.ResendPrompt, err = h.newResendPrompt(ctx, destination, key); err == nil && page.ResendPrompt == nil {
-			done, err = h.resend(r, destination, key)
-		}
+		done, err = h.resendOrAsk(r, destination, key)
 	case "resend together":
 		done, err = h.resend(r, destination, key)
 	default:
 		err = errUnknownAction(r)
 	}
-	return key, done, err
+	return outcome{Key: key, Text: done}, err
 }
 
 const timerGoneText = "does not exist: it was sent or cancelled."

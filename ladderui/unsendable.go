@@ -3,6 +3,7 @@ package ladderui
 import (
 	"context"
 	"errors"
+	"html/template"
 	"slices"
 
 	"github.com/rabbitladder/ladder/internal/text/humanize"
@@ -64,15 +65,28 @@ type resendPrompt struct {
 	Destination, Key string
 	Others           []timer.Entry
 	More             bool
+	Link             template.URL // of the list of timers
 }
 
-// newResendPrompt returns a nil prompt if resending the key would affect no other keys.
-func (h *handler) newResendPrompt(ctx context.Context, destination, key string) (*resendPrompt, error) {
-	others, err := h.resendableWithLongerKeys(ctx, destination, key)
-	if err != nil || len(others) == 0 {
-		return nil, err
+// resendOrAsk resends a timer if that affects no other keys. Otherwise it shows a resendPrompt, and
+// returns "".
+func (h *handler) resendOrAsk(r *request, destination, key string) (string, error) {
+	others, err := h.resendableWithLongerKeys(r.Context(), destination, key)
+	if err != nil {
+		return "", err
 	}
-	return &resendPrompt{destination, key, others, len(others) >= keysPerPage}, nil
+	if len(others) == 0 {
+		return h.resend(r, destination, key)
+	}
+	here := newListing(r, "timers")
+	r.write("resend prompt", resendPrompt{
+		Destination: destination,
+		Key:         key,
+		Others:      others,
+		More:        len(others) >= keysPerPage,
+		Link:        here.Link(),
+	})
+	return "", nil
 }
 
 // resendableWithLongerKeys returns up to keysPerPage timers that Resend would select besides key.

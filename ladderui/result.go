@@ -1,0 +1,91 @@
+package ladderui
+
+import (
+	"errors"
+	"net/http"
+	"net/url"
+
+	"github.com/rabbitladder/ladder/internal/text/humanize"
+)
+
+// This file shows the result of an action. A quick action answers with a redirect, because in WebKit
+// nothing else keeps Reload from repeating the action. The result then travels in a cookie. Unlike an
+// address, a cookie can't be forged by a link, and can be deleted once it was shown.
+
+// An outcome tells the user what an action has done. The template formats backticks and times in
+// Text. Key names a timer or schedule, and is shown verbatim.
+type outcome struct{ Key, Text string }
+
+// writeResult shows the result of a change at once, because the rest of the page may be slow or
+// fail.
+func (r *request) writeResult(done string, err error) { r.writeOutcome(outcome{Text: done}, err) }
+
+func (r *request) writeOutcome(done outcome, err error) {
+	r.write("done", done)
+	if err != nil {
+		r.write("error", err)
+	}
+	r.writeJournalError()
+}
+
+// wantsRedirect reports whether the form has the hidden field that allows a redirect. Scripts and
+// the pages of earlier releases don't send that field, and expect the result in the answer.
+func (r *request) wantsRedirect() bool { return r.PostForm.Has("redirect") }
+
+// storeResult sets the cookie from which the next load shows the result.
+func storeResult(w http.ResponseWriter, r *request, done outcome) {
+	// By default nginx refuses an answer whose headers exceed 4 KiB. Escaping can triple a text.
+	const maxKeyBytes, maxTextBytes, maxErrorBytes = 255, 400, 300
+	values := url.Values{}
+	values.Set("key", humanize.Shorten(done.Key, maxKeyBytes))
+	values.Set("text", humanize.Shorten(done.Text, maxTextBytes))
+	if err := r.journalErr.Load(); err != nil {
+		values.Set("unnoted", humanize.Shorten(errorText(*err), maxErrorBytes))
+	}
+	http.SetCookie(w, newResultCookie(r, resultCookieName(r), values.Encode()))
+}
+
+// showStoredResult shows the result that the request's cookie has, if any, and deletes the
+// cookie. It must run before the page's first part.
+func showStoredResult(w http.ResponseWriter, r *request) {
+	cookie, err := r.Cookie(resultCookieName(r))
+	if err != nil { // some clients send a referrer only after a redirect
+		cookie, err = r.Cookie(resultCookiePrefix)
+	}
+	if err != nil {
+		return
+	}
+	deletion := newResultCookie(r, cookie.Name, "")
+	deletion.MaxAge = -1
+	http.SetCookie(w, deletion)
+	values, _ := url.ParseQuery(cookie.Value) // a damaged cookie shows its intact values
+	if text := values.Get("unnoted"); text != "" {
+		r.journalErr.Store(new(errors.New(text)))
+	}
+	r.writeOutcome(outcome{Key: values.Get("key"), Text: values.Get("text")}, nil)
+}
+
+const resultCookiePrefix = "ladder-result"
+
+// resultCookieName includes the page's port, because browsers share cookies among ports. Staging and
+// production can be two ports of localhost. The referrer has the port that the browser sees, and is
+// the same before and after the redirect.
+func resultCookieName(r *request) string {
+	referrer, err := url.Parse(r.Referer())
+	if err != nil || referrer.Port() == "" {
+		return resultCookiePrefix
+	}
+	return resultCookiePrefix + "-" + referrer.Port()
+}
+
+// newResultCookie returns a cookie without a path, which browsers limit to the page's directory.
+func newResultCookie(r *request, name, value string) *http.Cookie {
+	return &http.Cookie{
+		Name:     name,
+		Value:    value,
+		MaxAge:   60,
+		Secure:   r.TLS != nil,
+		HttpOnly: true,
+		SameSite: http.SameSiteLaxMode,
+	}
+}

@@ -1,0 +1,169 @@
+package ladderui_test
+
+import (
+	"io"
+	"net/http"
+	"net/http/cookiejar"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/test/testwait"
+	"github.com/rabbitladder/ladder/ladderui"
+)
+
+// A visitor keeps cookies as a browser does, but follows no redirect.
+type visitor struct {
+	*site
+	client   *http.Client
+	referrer string
+}
+
+func (s *site) newVisitor() visitor {
+	s.Helper()
+	jar, err := cookiejar.New(nil)
+	require.NoError(s, err)
+	stop := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return visitor{site: s, client: &http.Client{Jar: jar, CheckRedirect: stop, Timeout: stepLimit}}
+}
+
+type answer struct {
+	status int
+	header http.Header
+	text   string
+}
+
+func (v visitor) send(method, path string, form url.Values) answer {
+	v.Helper()
+	request, err := http.NewRequestWithContext(v.Context(), method, v.server.URL+"/admin/ladder/"+path, strings.NewReader(form.Encode()))
+	require.NoError(v, err)
+	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	request.Header.Set("Referer", v.referrer)
+	response, err := v.client.Do(request)
+	require.NoError(v, err)
+	defer response.Body.Close() //nolint:errcheck // the body was read
+	page, err := io.ReadAll(response.Body)
+	require.NoError(v, err)
+	require.NotContains(v, string(page), "<script>")
+	return answer{response.StatusCode, response.Header, plainly(string(page))}
+}
+
+func (v visitor) load(path string) string {
+	v.Helper()
+	return v.send(http.MethodGet, path, nil).text
+}
+
+// submit posts a form with the hidden field that allows a redirect.
+func (v visitor) submit(path string, form url.Values) answer {
+	v.Helper()
+	form.Set("redirect", "")
+	return v.send(http.MethodPost, path, form)
+}
+
+func TestTheNextLoadShowsTheResultOfARedirectOnce(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	v := s.newVisitor()
+	got := v.submit("?period=day", doing("pause mailer"))
+	assert.Equal(t, http.StatusSeeOther, got.status)
+	assert.Equal(t, "./?period=day", got.header.Get("Location"))
+
+	const result = "mailer is paused. Its consumers stop"
+	for _, path := range []string{"waiting?of=overview", "waiting?of=menu", "page.css"} {
+		assert.NotContains(t, v.load(path), result, path)
+	}
+	s.serve(s.operator, nil) // another replica
+	assert.Contains(t, v.load("?period=day"), result)
+	assert.NotContains(t, v.load("?period=day"), result)
+}
+
+func TestAResultStaysOnItsPort(t *testing.T) {
+	t.Parallel()
+	staging := newSite(t, nil).newVisitor()
+	production := staging // with the same cookies
+	staging.referrer = "http://localhost:8081/admin/ladder/"
+	production.referrer = "http://localhost:8082/admin/ladder/"
+	staging.submit("", doing("resume mailer"))
+	assert.NotContains(t, production.load(""), "is resumed")
+	assert.Contains(t, staging.load(""), "is resumed")
+	assert.NotContains(t, staging.load(""), "is resumed")
+}
+
+func TestOtherAnswersAreNoRedirects(t *testing.T) {
+	t.Parallel()
+	v := newSite(t, nil).newVisitor()
+	for want, got := range map[string]answer{
+		"mailer is paused.": v.send(http.MethodPost, "", doing("pause mailer")),
+		"nothing was done":  v.submit("", url.Values{"do": {"pause mailer"}, "for": {"soon"}}),
+	} {
+		assert.Equal(t, http.StatusOK, got.status, want)
+		assert.Contains(t, got.text, want)
+		assert.Empty(t, got.header.Values("Set-Cookie"), want)
+	}
+}
+
+func TestARedirectKeepsTheWarningAboutTheJournal(t *testing.T) {
+	t.Parallel()
+	a := newAudit(t, newSite(t, nil), func(*ladderui.Config) {})
+	a.deleteJournal()
+	v := a.newVisitor()
+	require.Equal(t, http.StatusSeeOther, v.submit("", doing("pause mailer")).status)
+	contains(t, v.load(""), "mailer is paused.", "This result stands, but", "not noted")
+}
+
+func TestTheButtonsOfTimersAndSchedulesRedirect(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	longest := strings.Repeat("ü", 127)
+	s.schedule(destination, hostile, longest)
+	s.repeat(destination, hostile)
+	s.claimed(destination, "lost", 3, "-infinity")
+	v := s.newVisitor()
+	for _, c := range []struct{ page, do, key, result string }{
+		{"timers", "move", hostile, "is due in"},
+		{"timers", "cancel", longest, "is cancelled"},
+		{"timers", "cancel", longest, "does not exist"},
+		{"timers", "resend", "lost", "is back with the relays"},
+		{"schedules", "pause", hostile, "is paused"},
+		{"schedules", "resume", hostile, "is resumed"},
+		{"schedules", "end", hostile, "is ended"},
+	} {
+		path := c.page + "?destination=" + destination
+		got := v.submit(path, url.Values{"do": {c.do}, "destination": {destination}, "key": {url.QueryEscape(c.key)}, "due": {"3h"}})
+		require.Equal(t, http.StatusSeeOther, got.status, c.do)
+		assert.Equal(t, "./"+path, got.header.Get("Location"))
+		assert.Less(t, len(got.header.Get("Set-Cookie")), 3000)
+		assert.Contains(t, v.load(path), strings.Join(strings.Fields(c.key+" "+c.result), " "))
+	}
+}
+
+func TestAQuestionAboutResendingIsNoRedirect(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.claimed(destination, "order-1", 3, "-infinity")
+	s.claimed(destination, "order-10", 3, "-infinity")
+	got := s.newVisitor().submit("timers", url.Values{"do": {"resend"}, "destination": {destination}, "key": {"order-1"}})
+	assert.Equal(t, http.StatusOK, got.status)
+	assert.Contains(t, got.text, "Nothing was resent yet")
+}
+
+// A script can repair the history in Chromium, so this test runs none.
+func TestAReloadWithoutScriptsKeepsALaterPause(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	require.NoError(t, s.operator.Pause(testwait.Context(t), queue))
+	s.await("findings", "queue-paused")
+	page := s.open("findings", false)
+	page.click(`//button[.="Resume"]`)
+	page.sees("mailer is resumed.")
+	require.NoError(t, s.operator.Pause(testwait.Context(t), queue))
+	page.do(chromedp.Reload())
+	page.until("mailer is resumed.", false)
+	paused, err := s.operator.IsPaused(testwait.Context(t), queue)
+	require.NoError(t, err)
+	assert.True(t, paused)
+}
