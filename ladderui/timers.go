@@ -260,11 +260,14 @@ func isBeingSent(e timer.Entry) bool  { return e.Attempts > 0 && !e.Unsendable }
 func isUnsendable(e timer.Entry) bool { return e.Unsendable }
 func isResendable(e timer.Entry) bool { return e.Unsendable || e.BackingOff }
 
-// parseDueTime parses either a delay from now or a time in the named zone. It rejects past times.
+// parseDueTime parses "now", a delay from now, or a time in the named zone. It rejects past times.
 func parseDueTime(text, zoneName string, now time.Time) (due time.Time, err error) {
 	zone, err := parseZone(zoneName)
 	if err != nil {
 		return due, err
+	}
+	if strings.EqualFold(strings.TrimSpace(text), "now") {
+		return now, nil
 	}
 	if delay, err := commandline.ParseDuration(strings.TrimSpace(text)); err == nil {
 		due = now.Add(delay)

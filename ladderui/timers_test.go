@@ -2,6 +2,8 @@ package ladderui_test
 
 import (
 	"fmt"
+	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -152,5 +154,15 @@ func TestTimersShowTheirMessages(t *testing.T) {
 		"zone=Mars": `"Mars" is not a time zone`, "due=x": `due "x"`, "since=2h&until=1h": "must be later",
 	} {
 		contains(t, s.get("timers?"+query), want, "Key contains")
+	}
+}
+
+func TestATimerMovesToNow(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	for _, typed := range []string{"now", " Now ", "0s"} {
+		s.schedule(destination, "17")
+		s.text(http.MethodPost, "timers", url.Values{"do": {"move"}, "destination": {destination}, "key": {"17"}, "due": {typed}})
+		require.WithinDuration(t, time.Now(), s.list(destination)[0].Due, time.Hour, "%q", typed)
 	}
 }
