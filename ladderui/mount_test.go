@@ -56,3 +56,13 @@ func TestThePageBehindALogin(t *testing.T) {
 	assert.Equal(t, http.StatusOK, onCall.Code)
 	assert.NotContains(t, onCall.Body.String(), "read-only")
 }
+
+// A download is buffered, because it holds a queue's messages until the reader has taken all of it.
+func TestNginxBuffersOnlyDownloads(t *testing.T) {
+	t.Parallel()
+	s := &site{TB: t}
+	s.serve(unreachable(t, ladder.Config{}), nil)
+	v := s.newVisitor()
+	require.Equal(t, "no", v.send(http.MethodGet, "explain", nil).header.Get("X-Accel-Buffering"))
+	require.Empty(t, v.send(http.MethodGet, "messages.csv", nil).header.Get("X-Accel-Buffering"))
+}

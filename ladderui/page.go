@@ -317,6 +317,7 @@ func httpError(w http.ResponseWriter, status int, why string) {
 // servePage streams a page, flushing each part as soon as it is ready. The page header is rendered
 // only with the first part, so that the header's counts include the change that a POST has made.
 func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
+	w.Header().Set("X-Accel-Buffering", "no") // otherwise nginx holds the parts back
 	out := deadlineWriter{w}
 	r.write = func(part string, data any) {
 		if !r.hasBegunPage {
