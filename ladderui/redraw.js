@@ -4,13 +4,16 @@
 // The reader sets these attributes, and not the server.
 const isLocal = (name) => name === "open" || name === "data-blocked";
 
+// These attributes describe an element to the reader, and can contain a number that changes.
+const isDescription = (name) => name === "title" || name === "aria-label";
+
 // identity says which nodes can stand for each other. An element without an id or a data-key must
 // have the same attributes, so that a link or a button is never reused for another action.
 function identity(node) {
   if (node.nodeType !== Node.ELEMENT_NODE) return node.nodeName;
   const key = node.getAttribute("id") ?? node.dataset.key;
   if (key) return node.nodeName + " " + key;
-  const attributes = [...node.attributes].filter(({ name }) => !isLocal(name) && name !== "title");
+  const attributes = [...node.attributes].filter(({ name }) => !isLocal(name) && !isDescription(name));
   return JSON.stringify([node.nodeName, ...attributes.map(({ name, value }) => [name, value])]);
 }
 

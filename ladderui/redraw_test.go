@@ -177,3 +177,14 @@ func TestRedrawGivesTheFreshPageAndKeepsItsRows(t *testing.T) {
 		return "";
 	})()`))
 }
+
+func TestALinkKeepsTheFocusWhenItsNumberChanges(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 1, func(int, *amqp.Publishing) {})
+	page := s.open("", true)
+	page.do(chromedp.Focus(`//a[@aria-label="1 failed in mailer"]`))
+	s.store(queue, 1, func(int, *amqp.Publishing) {})
+	page.sees("2 failed")
+	assert.Equal(t, "2 failed in mailer", eval[string](page, `document.activeElement.ariaLabel ?? ""`))
+}
