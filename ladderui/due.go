@@ -48,7 +48,7 @@ func hourlyChart(l *listing, now time.Time) chart {
 	edges[0] = now.UTC()
 	edges[bars] = now.Add(24 * time.Hour).UTC()
 	edges = slices.CompactFunc(edges, time.Time.Equal)
-	c := newDueChart("Due in the next 24 hours", edges)
+	c := newDueChart("Due in the next 24 hours: timers and schedules", edges)
 	typed := func(at time.Time) string { return at.In(now.Location()).Format(commandline.WithOffset) }
 	for i := range c.Bars {
 		c.Bars[i].Link = l.First("since", typed(edges[i]), "until", typed(edges[i+1]))

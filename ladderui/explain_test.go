@@ -22,7 +22,7 @@ func TestDelayedBeginsWithWaitingAndStoppedMessages(t *testing.T) {
 	s := newSite(t, nil)
 	page := s.open("", true)
 	page.click(`//div[@id="tiles"]//a[.="Delayed"]`)
-	page.sees("No message waits.", "No message is stopped.")
+	page.sees("No message waits.", "No message is stopped.", "ladder --unit 1m0s --levels 3 delayed stop reads")
 	assert.Equal(t, []string{"Delayed", "Where messages wait now", "Explain a delay"},
 		eval[[]string](page, `[...document.querySelectorAll("h1, h2")].map((heading) => heading.textContent)`))
 
@@ -47,7 +47,7 @@ func TestDelayedWithoutACountOfStoppedMessages(t *testing.T) {
 	contains(t, levelsOf(s.operator.Ladder()), "Stopped messages could not be counted", "ladder --unit 1m0s --levels 3 stopped list")
 
 	celery := fixture.MustLadder(t, ladder.Config{Format: ladder.FormatCelery})
-	assert.NotContains(t, strings.ToLower(levelsOf(celery)), "stopped")
+	assert.NotContains(t, strings.ToLower(levelsOf(celery)), "stop")
 }
 
 func TestDelayedWaitsForASlowBroker(t *testing.T) {

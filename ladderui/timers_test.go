@@ -117,7 +117,7 @@ func TestWhatIsDueTomorrow(t *testing.T) {
 	page := s.open("timers", true)
 	page.do(chromedp.EmulateViewport(1400, 900))
 	page.click(`//a[.="Tomorrow"]`)
-	page.sees("are in Europe/Berlin", "Due in the next 24 hours", "Next 30 days (Europe/Berlin)")
+	page.sees("are in Europe/Berlin", "Due in the next 24 hours: timers and schedules", "Next 30 days (Europe/Berlin)")
 	date, day := eval[string](page, `document.querySelector("[name=since]").value`), 1
 	if date != midnight(1).Format(time.DateOnly) && !time.Now().Before(midnight(1)) {
 		day = 2

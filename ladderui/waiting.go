@@ -19,6 +19,7 @@ type waitingSummary struct {
 	Holding *holdingBar // nil if the ladder has no holding queues
 
 	StoppedNotes []string
+	StopCommand  string
 }
 
 // A holdingBar is the table row for all holding queues together. In a holding queue (RabbitMQ 4.4),
@@ -39,6 +40,7 @@ type levelBar struct {
 func (h *handler) summarizeWaiting(report *ops.Report) waitingSummary {
 	w := newWaitingSummary(report)
 	w.StoppedNotes = describeStopped(h.Operator.Ladder(), report)
+	w.StopCommand = h.stopCommand()
 	return w
 }
 
