@@ -45,7 +45,7 @@ func TestPagesShowEachMessageOnce(t *testing.T) {
 		for next := []string{link}; len(next) > 0; {
 			last = next[0]
 			_, text := s.ask(http.MethodGet, last, nil)
-			pages, next = append(pages, found(text, `> (id-\d+)</label>`)), found(text, `href="([^"]+)" rel="`+rel)
+			pages, next = append(pages, found(text, `>(id-\d+)</a>`)), found(text, `href="([^"]+)" rel="`+rel)
 		}
 		return pages, last
 	}
@@ -171,7 +171,7 @@ func TestClickingAKeySelectsExactlyItsMessages(t *testing.T) {
 		require.Len(t, links, len(keys)+len(inReasons), list)
 		var all []string
 		for _, link := range links {
-			all = append(all, a.find(link, `(id-\d)</(?:a|label)>`)...)
+			all = append(all, a.find(link, `(id-\d)</a>`)...)
 		}
 		assert.ElementsMatch(t, append(inReasons, "id-0", "id-1", "id-2", "id-3"), all, list)
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -24,7 +25,7 @@ func (s *site) messageLinks(queue string) []string {
 	s.Helper()
 	links := found(s.get("messages?queue="+queue), `href="(message\?[^"]+)"`)
 	require.NotEmpty(s, links)
-	return links
+	return slices.Compact(links) // a row links to its message twice
 }
 
 func (s *site) get(path string) string {
@@ -65,9 +66,9 @@ func TestMessagePageFollowsTheCommand(t *testing.T) {
 	rest := eval[string](page, `document.querySelector("main").innerText`)
 	for _, want := range []string{
 		"Message </title><i>17", "Failed in mailer", "<u>no such `mailbox`", "mailer.failed", `"ann"`,
-		"Attempts\t10", "First failure\t2025-12-23 08:00:00 UTC", "Last failure\t2025-12-24 08:00:00 UTC",
+		"Attempts\t10", "First failure\t2025-12-23 08:00:00 UTC", "Last failure\t2025-12-24 08:00:00 UTC", "Replay…", "Drop…",
 		"Properties", "correlation_id\torder-17", "Headers", "trace.hops[0]\t<shop>",
-		"Body", "{\n  \"to\": \"<b>ann</b>\",\n  \"n\": 1.0\n}", "Replay…", "Drop…", "Correct…",
+		"Body", "{\n  \"to\": \"<b>ann</b>\",\n  \"n\": 1.0\n}", "Correct…",
 	} {
 		require.Contains(t, rest, want)
 		_, rest, _ = strings.Cut(rest, want)
@@ -85,7 +86,8 @@ func TestMessagePageDropsOnlyItsMessage(t *testing.T) {
 	s := newSite(t, nil)
 	s.store(queue, 2, func(int, *amqp.Publishing) {})
 	link := s.messageLinks("mailer.failed")[1]
-	page := s.open(link, true)
+	page := s.open("messages?queue=mailer.failed", true)
+	page.click(`//th//a[.="id-1"]`)
 	page.click(`//a[.="Drop…"]`)
 	page.confirm("Drop 1 message", "1 message dropped.")
 	page.sees("id-0")
