@@ -25,9 +25,11 @@ const faintTexts = `(() => {
 	const luminance = (colour) => colour.match(/[\d.]+/g).slice(0, 3).map((n) => n / 255)
 		.map((n) => n <= 0.04045 ? n / 12.92 : ((n + 0.055) / 1.055) ** 2.4).reduce((sum, n, i) => sum + n * [0.2126, 0.7152, 0.0722][i], 0.05);
 	const behind = (e) => getComputedStyle(e).backgroundColor === "rgba(0, 0, 0, 0)" ? behind(e.parentElement) : getComputedStyle(e).backgroundColor;
+	const hasText = (e) => e.placeholder || [...e.childNodes].some((n) => n.nodeType === Node.TEXT_NODE && n.data.trim());
+	const ink = (e) => e.matches("text") ? getComputedStyle(e).fill : getComputedStyle(e, e.placeholder ? "::placeholder" : null).color;
 	return [...document.body.querySelectorAll("*")].filter((e) => {
-		if (![...e.childNodes].some((n) => n.nodeType === Node.TEXT_NODE && n.data.trim()) || !e.checkVisibility()) return false;
-		const ratio = luminance(e.matches("text") ? getComputedStyle(e).fill : getComputedStyle(e).color) / luminance(behind(e));
+		if (!hasText(e) || !e.checkVisibility()) return false;
+		const ratio = luminance(ink(e)) / luminance(behind(e));
 		return Math.max(ratio, 1 / ratio) < 4.5;
 	}).map((e) => e.outerHTML);
 })()`
@@ -64,6 +66,7 @@ func TestOnAPhoneInLightAndDark(t *testing.T) {
 		assert.LessOrEqual(t, eval[int](page, `document.documentElement.scrollWidth`), 340, name)
 		assert.True(t, eval[bool](page, `[...document.querySelectorAll("label:not(.tick)")].every((label) =>
 			label.getClientRects().length === 1 && label.getBoundingClientRect().x === label.control.getBoundingClientRect().x)`), name)
+		assert.Zero(t, eval[int](page, `document.querySelectorAll("nav:not([aria-label])").length`), name)
 		for _, scheme := range []string{"light", "dark"} {
 			_, err := chromedp.Call(page.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
 				Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}, {Name: "prefers-reduced-motion", Value: "reduce"}},
