@@ -94,7 +94,6 @@ func (h *handler) newReasonsSection(r *request, report *ops.Report, b *dashboard
 	all := overview.Reasons(b.Journal, b.Period.start(time.Now()), failed, report.Queues)
 	all = slices.DeleteFunc(all, func(r *overview.Reason) bool { return !b.Includes(r.Queue) })
 	page.Stale = findStaleGroups(page.Failed...)
-	markUncertain(all, page.Stale.Changed)
 	page.ReadAt = h.groupingTime(r, b.OnlyQueue, page.Failed)
 	page.Reasons = newReasonTable(all, maxOverviewReasons, b.Journal, failed, b.Period)
 	page.Reasons.HasFailedColumn = report.FailedQueues != nil

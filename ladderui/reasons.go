@@ -69,7 +69,7 @@ type reasonRow struct {
 	ID, Label        string
 	Queues           []*queueReason // the largest first
 	Retrying, Failed int
-	Ungrouped        bool      // Failed is uncertain, because a queue is not grouped or has changed
+	Ungrouped        bool      // Failed leaves out a queue whose messages were not read
 	Since            time.Time // the earliest known start
 	IsNew            bool      // the reason began in the table's period
 	Trend            sparkline // failed attempts over time

@@ -38,8 +38,8 @@ func TestJoinedReasonHasALinkAndACountForEachQueue(t *testing.T) {
 		&overview.Reason{ID: "g1", Label: "https://b.example/in: EOF", Queue: "billing", Retrying: 3, Ungrouped: true, Since: first},
 		&overview.Reason{ID: "g1", Label: "https://b.example/in: EOF", Queue: "mailer", Attempts: 2},
 	)
-	assert.Equal(t, "https://…: EOF hooks 7 retrying , 5 failed billing 3 retrying , ? failed mailer 2 failed attempts "+
-		"In hooks: a.example 12 3 queues 10 5? 2025-12-24 08:00:00 UTC", text)
+	assert.Equal(t, "https://…: EOF hooks 7 retrying , 5 failed billing 3 retrying , failed: – mailer 2 failed attempts "+
+		"In hooks: a.example 12 3 queues 10 5 2025-12-24 08:00:00 UTC", text)
 	assert.Equal(t, 1, strings.Count(markup, "<tr"))
 	for _, want := range []string{
 		`<tr data-key="g1">`,

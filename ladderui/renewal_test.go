@@ -234,6 +234,30 @@ func TestReasonsOnAnOpenPage(t *testing.T) {
 	page.sees("no template")
 }
 
+func TestAnOpenOverviewKeepsItsLastCountsWithOneLink(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.withJournal()
+	for _, name := range []string{queue, "billing"} {
+		require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: name}))
+	}
+	s.store(queue, 3, func(int, *amqp.Publishing) {})
+	s.reasons("smtp: connection refused")
+	s.store(queue, 1, func(int, *amqp.Publishing) {})
+	s.store("billing", 1, func(int, *amqp.Publishing) {})
+	s.noteRetry("billing", "disk full")
+	for _, text := range []string{"disk full", "has changed since"} {
+		s.await("waiting?of=overview", text)
+	}
+
+	reasons := found(s.await("waiting?of=overview", "has not read"), `(?s)<h2>Why messages fail(.*?)</section>`)[0]
+	text := plainly(reasons)
+	contains(t, text, "smtp: connection refused mailer 0 3 ", "disk full billing 1 – ")
+	assert.Regexp(t, `mailer.failed has changed since it was read at .*\. billing.failed has messages that this page has not read. Read them`, text)
+	assert.NotContains(t, text, "?")
+	assert.Equal(t, 1, strings.Count(reasons, `href=""`))
+}
+
 func TestTheOverviewBeginsWithWhatBroke(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)

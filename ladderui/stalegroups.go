@@ -1,13 +1,9 @@
 package ladderui
 
 import (
-	"cmp"
-	"slices"
 	"time"
 
-	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/optional"
-	"github.com/rabbitladder/ladder/internal/overview"
 )
 
 // A renewal scans no queue. This file keeps the groups of the last scan, and says which are stale.
@@ -30,6 +26,8 @@ type staleGroups struct {
 	Unread      []string  // the queues that were never scanned
 }
 
+func (s staleGroups) Count() int { return len(s.Changed) + len(s.Unread) }
+
 func findStaleGroups(queues ...groupedQueue) (stale staleGroups) {
 	for _, g := range queues {
 		switch {
@@ -47,15 +45,6 @@ func findStaleGroups(queues ...groupedQueue) (stale staleGroups) {
 }
 
 func (g groupedQueue) Stale() staleGroups { return findStaleGroups(g) }
-
-// markUncertain marks the reasons whose number of failed messages is from before a change.
-func markUncertain(reasons []*overview.Reason, changedQueues []string) {
-	for _, r := range reasons {
-		if slices.Contains(changedQueues, cmp.Or(r.FailedQueue, ladder.FailedQueue(r.Queue))) {
-			r.Ungrouped = true
-		}
-	}
-}
 
 // groupingTime returns reasonsSection.ReadAt, by which redraw.js tells whether another replica knows
 // more. The time must not fall when queues become empty or fill, so the overview uses the time of
