@@ -30,11 +30,18 @@ func newCacheEntry[T any]() *cacheEntry[T] {
 	return &cacheEntry[T]{startedAt: time.Now(), ready: make(chan struct{})}
 }
 
-// getFresh returns the cached value if its load succeeded and started at most a second ago.
-// Otherwise it calls load in the caller's goroutine. Concurrent callers do not share a load.
-func (c *cache[T]) getFresh(ctx context.Context, load func(context.Context) (T, error)) (T, error) {
+func (e *cacheEntry[T]) isFreshFor(askedAt time.Time) bool {
+	isRecent := time.Since(e.startedAt) <= time.Second
+	wasAwaited := e.finishedAt.After(askedAt)
+	return e.err == nil && (isRecent || wasAwaited)
+}
+
+// getFresh returns the cached value if its load succeeded, and either started at most a second ago
+// or ended after the caller asked. So callers that have waited for a slow load don't repeat it one
+// after another. Otherwise getFresh calls load in the caller's goroutine.
+func (c *cache[T]) getFresh(ctx context.Context, askedAt time.Time, load func(context.Context) (T, error)) (T, error) {
 	c.mu.Lock()
-	if last := c.last; last != nil && last.err == nil && time.Since(last.startedAt) <= time.Second {
+	if last := c.last; last != nil && last.isFreshFor(askedAt) {
 		c.mu.Unlock()
 		return last.value, nil
 	}

@@ -97,11 +97,11 @@ func TestGetFreshReusesOnlyRecentSuccesses(t *testing.T) {
 		var c cache[int]
 		load := countingLoader(600*time.Millisecond, nil)
 		expect := func(want int, why string) {
-			got, err := c.getFresh(t.Context(), load)
+			got, err := c.getFresh(t.Context(), time.Now(), load)
 			require.NoError(t, err, why)
 			assert.Equal(t, want, got, why)
 		}
-		_, err := c.getFresh(t.Context(), countingLoader(0, errors.New("down")))
+		_, err := c.getFresh(t.Context(), time.Now(), countingLoader(0, errors.New("down")))
 		require.Error(t, err)
 		expect(1, "an error is not reused")
 		expect(1, "a value is reused")
@@ -109,5 +109,24 @@ func TestGetFreshReusesOnlyRecentSuccesses(t *testing.T) {
 		time.AfterFunc(time.Millisecond, c.invalidate)
 		expect(2, "the age counts from the start of the load")
 		expect(3, "the cache was invalidated during the load")
+	})
+}
+
+func TestCallersThatHaveWaitedForASlowLoadShareIt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var c cache[int]
+		load := countingLoader(6*time.Second, nil)
+		expect := func(askedAt time.Time, want int, why string) {
+			got, err := c.getFresh(t.Context(), askedAt, load)
+			require.NoError(t, err, why)
+			assert.Equal(t, want, got, why)
+		}
+		began := time.Now()
+		expect(began, 1, "the first caller loads")
+		expect(began.Add(5*time.Second), 1, "this caller has asked during the load")
+		expect(time.Now(), 2, "this caller has asked after it")
+		c.invalidate()
+		expect(began, 3, "a change outdates the load for all callers")
 	})
 }

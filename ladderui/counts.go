@@ -12,19 +12,20 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// queueCounts returns a report with the queues' lengths. The report is cached for a second, so that
-// the load on the broker does not grow with the number of open pages.
+// queueCounts returns a report with the queues' lengths. Requests share the report, so that the
+// load on the broker does not grow with the number of open pages.
 func (h *handler) queueCounts(ctx context.Context) (*ops.Report, error) {
 	return h.askBroker(ctx, h.glance)
 }
 
 func (h *handler) glance(ctx context.Context) (*ops.Report, error) {
+	askedAt := time.Now()
 	unlock, err := h.taskLocks.lock(ctx, "glance", lockTimeout)
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
-	return h.countsCache.getFresh(ctx, func(ctx context.Context) (*ops.Report, error) {
+	return h.countsCache.getFresh(ctx, askedAt, func(ctx context.Context) (*ops.Report, error) {
 		report, err := h.Operator.Glance(ctx)
 		if err != nil {
 			return nil, err
