@@ -3,15 +3,21 @@
 
 const isRenewedWhole = () => !at("news").dataset.refresh.endsWith("?of=menu");
 
+// A login proxy answers with a redirect, and starts a new login each time. That replaces the cookie of
+// a login in another tab. So after a redirect the page waits until its reader returns to it.
+let wasRedirected = false;
+
 // fetchRenewal returns the fresh page, or the problem that has prevented a renewal.
 async function fetchRenewal() {
   let answer, text;
+  wasRedirected = false;
   try {
-    answer = await fetch(at("news").dataset.refresh, { signal: AbortSignal.timeout(30000) });
+    answer = await fetch(at("news").dataset.refresh, { signal: AbortSignal.timeout(30000), redirect: "manual" });
     text = await answer.text();
-  } catch { // a redirect to a login on another site also ends here
-    return { problem: "its server does not answer, or your login has expired." };
+  } catch {
+    return { problem: "its server does not answer." };
   }
+  wasRedirected = answer.type === "opaqueredirect";
   const fresh = new DOMParser().parseFromString(text, "text/html");
   const news = fresh.querySelector("#news[data-refresh]");
   if (!news) return { problem: describeForeignAnswer(answer) };
@@ -22,7 +28,7 @@ async function fetchRenewal() {
 
 function describeForeignAnswer({ ok, status }) {
   const advice = ", so your login may have expired. Reload the page.";
-  if (ok) return "another page has answered" + advice;
+  if (ok || wasRedirected) return "another page has answered" + advice;
   if (status === 401 || status === 403) return "its server refuses it" + advice;
   return `its server answers with the status ${status}.`;
 }
@@ -73,8 +79,9 @@ function untilNextRenewal() {
   return new Promise((resolve) => {
     const seeksReplica = document.querySelector("[data-ignored]") && !at("news").textContent; // see knowsMore
     const interval = seeksReplica ? 1000 : 5000;
-    setTimeout(resolve, document.hidden ? 30000 : interval);
     document.onvisibilitychange = () => { if (!document.hidden) resolve(); };
+    if (wasRedirected) window.onfocus = resolve;
+    else setTimeout(resolve, document.hidden ? 30000 : interval);
   });
 }
 

@@ -334,6 +334,36 @@ func TestAnOutOfDatePageSaysWhy(t *testing.T) {
 	assert.False(t, overview.hasProblemInTitle())
 }
 
+// hurryClock makes the page's timers fire at once. window.waits collects their delays.
+const hurryClock = `window.waits = [], window.later = setTimeout,
+	window.setTimeout = (call, delay) => (waits.push(delay), later(call, 0)), true`
+
+func TestAfterARedirectAPageWaitsForItsReader(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	g := s.newGateway()
+	page := s.openURL(g.url, true)
+	page.sees("No problems found")
+	var logins atomic.Int64
+	g.use(func(w http.ResponseWriter, r *http.Request) {
+		logins.Add(1)
+		http.Redirect(w, r, "/login", http.StatusFound)
+	})
+	eval[bool](page, hurryClock)
+	page.sees("This page is out of date: another page has answered, so your login may have expired.")
+	assert.Empty(t, eval[[]int](page, `waits`), "no renewal is planned")
+	assert.EqualValues(t, 1, logins.Load())
+
+	eval[bool](page, `at("news").textContent = "", dispatchEvent(new Event("focus"))`)
+	page.sees("This page is out of date")
+	assert.EqualValues(t, 2, logins.Load())
+
+	g.use(s.server.Config.Handler.ServeHTTP)
+	eval[bool](page, `Object.defineProperty(document, "hidden", {value: false}), document.dispatchEvent(new Event("visibilitychange"))`)
+	page.sees("No problems found")
+	page.waitFor(`waits.includes(5000)`)
+}
+
 func TestAPageThatWasCutOffSaysSo(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
