@@ -12,8 +12,9 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// queueCounts returns a report with the queues' lengths. Requests share the report, so that the
-// load on the broker does not grow with the number of open pages.
+// queueCounts returns a report with the queues' lengths, and with the findings about failed and
+// parked messages. Requests share the report, so that the load on the broker does not grow with the
+// number of open pages.
 func (h *handler) queueCounts(ctx context.Context) (*ops.Report, error) {
 	return h.askBroker(ctx, h.glance)
 }
@@ -26,7 +27,7 @@ func (h *handler) glance(ctx context.Context) (*ops.Report, error) {
 	}
 	defer unlock()
 	return h.countsCache.getFresh(ctx, askedAt, func(ctx context.Context) (*ops.Report, error) {
-		report, err := h.Operator.Glance(ctx)
+		report, err := inside.Of(h.Operator).GlanceWithFindings(ctx, h.Operator)
 		if err != nil {
 			return nil, err
 		}

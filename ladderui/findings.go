@@ -91,7 +91,7 @@ func newFindings(report *ops.Report, timers []finding, queues []queue, mayChange
 		if mayChange && f.Code == ops.QueuePaused {
 			f.QueueToResume = strings.TrimPrefix(f.Object, "queue ")
 		}
-		if !f.isAboutMessages() {
+		if !isAboutMessages(found) {
 			first = append(first, f)
 			continue
 		}
@@ -111,7 +111,8 @@ func newFindings(report *ops.Report, timers []finding, queues []queue, mayChange
 // NeedsInspection reports whether a renewal can only repeat the finding, and not check it.
 func (f finding) NeedsInspection() bool { return needsInspection(f.Finding) }
 
-func (f finding) isAboutMessages() bool {
+// isAboutMessages reports whether the finding says that messages have failed or are parked.
+func isAboutMessages(f ops.Finding) bool {
 	return f.Code == ops.FailedNotEmpty || f.Code == ops.ParkingNotEmpty
 }
 
@@ -124,7 +125,7 @@ func (p findingsPage) hasProblems() bool {
 // parked messages, because the overview shows these in other places.
 func (p findingsPage) forOverview(limit int) findingsPage {
 	all := slices.DeleteFunc(slices.Clone(p.Findings), func(f finding) bool {
-		return f.isAboutMessages() || overview.IsNote(f.Finding)
+		return isAboutMessages(f.Finding) || overview.IsNote(f.Finding)
 	})
 	p.Findings = all[:min(limit, len(all))]
 	p.More = max(0, len(all)-limit)

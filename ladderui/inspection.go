@@ -33,20 +33,12 @@ type inspection struct {
 	attention []string
 }
 
-// needingAttention lists the facts that both the numbers and the findings show.
+// needingAttention lists the facts that the numbers show, and that only a survey can explain.
 func needingAttention(report *ops.Report) (facts []string) {
 	for _, q := range report.Queues {
 		if q.Paused {
 			facts = append(facts, "paused "+q.Queue)
 		}
-	}
-	for _, q := range report.FailedQueues {
-		if q.Ready+q.Unacknowledged > 0 {
-			facts = append(facts, "failed "+q.Queue)
-		}
-	}
-	if optional.OrZero(overview.CountParked(report)) > 0 {
-		facts = append(facts, "parked")
 	}
 	if report.Stuck > 0 {
 		facts = append(facts, "stuck")
@@ -101,7 +93,8 @@ func (h *handler) inspectBroker(ctx context.Context) (*ops.Report, error) {
 	return report, err
 }
 
-// inspectForRenewal returns current numbers with the findings of the shared survey.
+// inspectForRenewal returns current numbers and their findings, with the other findings of the
+// shared survey.
 func (h *handler) inspectForRenewal(ctx context.Context) (inspection, error) {
 	waitForExtras := h.startLoadingExtras(ctx, optionalDataTimeout)
 	counts, err := h.queueCounts(ctx)
@@ -116,7 +109,10 @@ func (h *handler) inspectForRenewal(ctx context.Context) (inspection, error) {
 		return inspection{}, err
 	}
 	report := *counts
-	report.Findings = slices.DeleteFunc(slices.Clone(found.report.Findings), needsInspection)
+	surveyed := slices.DeleteFunc(slices.Clone(found.report.Findings), func(f ops.Finding) bool {
+		return needsInspection(f) || isAboutMessages(f)
+	})
+	report.Findings = slices.Concat(surveyed, counts.Findings)
 	report.Notes = slices.DeleteFunc(slices.Clone(found.report.Notes), isRestartNote)
 	report.Unseen = slices.Clone(found.report.Unseen)
 	report.Stranded = found.report.Stranded

@@ -81,7 +81,7 @@ function untilNextRenewal() {
     const interval = seeksReplica ? 1000 : 5000;
     document.onvisibilitychange = () => { if (!document.hidden) resolve(); };
     if (wasRedirected) window.onfocus = resolve;
-    else setTimeout(resolve, document.hidden ? 30000 : interval);
+    else setTimeout(resolve, document.hidden ? 120000 : interval);
   });
 }
 

@@ -283,6 +283,30 @@ func TestOpenPagesShareOneSurvey(t *testing.T) {
 	assert.LessOrEqual(t, surveys.Load(), 1+int64(time.Since(began)/(30*time.Second)))
 }
 
+func TestFailedAndParkedMessagesCauseNoSurvey(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	var surveys atomic.Int64
+	s.proxyAPI(func(r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/api/feature-flags") {
+			surveys.Add(1)
+		}
+	})
+	const findings = "waiting?of=findings"
+	began := time.Now()
+	s.await(findings, "No problems found")
+	s.store(queue, 1, func(int, *amqp.Publishing) {})
+	s.await(findings, "failed-not-empty")
+	s.publish("nowhere", "a", "b")
+	s.await(findings, "2 messages that no binding matched")
+	for _, name := range []string{ladder.FailedQueue(queue), s.operator.Ladder().ParkingQueue()} {
+		_, err := s.channel().QueuePurge(name, false)
+		require.NoError(t, err)
+	}
+	s.await(findings, "No problems found")
+	assert.LessOrEqual(t, surveys.Load(), 1+int64(time.Since(began)/(30*time.Second)))
+}
+
 func TestAnOutOfDatePageSaysWhy(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
@@ -362,6 +386,19 @@ func TestAfterARedirectAPageWaitsForItsReader(t *testing.T) {
 	eval[bool](page, `Object.defineProperty(document, "hidden", {value: false}), document.dispatchEvent(new Event("visibilitychange"))`)
 	page.sees("No problems found")
 	page.waitFor(`waits.includes(5000)`)
+}
+
+func TestAHiddenTabRenewsRarelyAndAtOnceWhenItIsShown(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	page := s.open("", true)
+	eval[bool](page, `window.isHidden = true, Object.defineProperty(document, "hidden", {get: () => isHidden}), true`)
+	eval[bool](page, `window.waits = [], window.setTimeout = (_, delay) => waits.push(delay), true`) // no new timer fires
+	page.waitFor(`waits.length > 0`)
+	assert.Equal(t, []int{120_000}, eval[[]int](page, `waits`))
+
+	eval[bool](page, `isHidden = false, document.dispatchEvent(new Event("visibilitychange"))`)
+	page.waitFor(`waits[1] === 5000`)
 }
 
 func TestAPageThatWasCutOffSaysSo(t *testing.T) {

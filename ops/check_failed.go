@@ -8,15 +8,22 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 )
 
-// checkFailedMessages reports the consumers' failed queues that hold messages or are down.
+// checkFailedMessages reports the consumers' failed queues that are down or hold messages.
 func (d *diagnosis) checkFailedMessages() {
+	for _, q := range d.snapshot.Failed.Queues {
+		if !d.checkedQueues[q.Queue] {
+			d.checkRunning("queue "+q.Queue, d.snapshot.Queue[q.Queue], " While it is down, consumers cannot store messages that fail.")
+		}
+	}
+	d.checkFailedCounts()
+}
+
+// checkFailedCounts reports the consumers' failed queues that hold messages.
+func (d *diagnosis) checkFailedCounts() {
 	consumedQueue := d.snapshot.SourceQueueFunc(d.ladder)
 	for _, q := range d.snapshot.Failed.Queues {
 		object := "queue " + q.Queue
 		consumed := consumedQueue(q.Queue)
-		if !d.checkedQueues[q.Queue] {
-			d.checkRunning(object, d.snapshot.Queue[q.Queue], " While it is down, consumers cannot store messages that fail.")
-		}
 		problem := " that consumers have given up on."
 		repair := "Repair the cause"
 		if d.snapshot.Failed.Abandoned[q.Queue] {
