@@ -106,6 +106,9 @@ func (h *handler) newDashboard(r *request, report *ops.Report, waitForExtras fun
 	return b
 }
 
+// OverviewTabs returns the links to the overview's periods.
+func (b *dashboard) OverviewTabs() []tab { return b.Period.tabs("./") }
+
 // The overview's table shows the first maxOverviewQueues queues, and collapses the others.
 const maxOverviewQueues = 10
 

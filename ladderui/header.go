@@ -16,7 +16,9 @@ type pageHeader struct {
 	Environment environment
 	Links       []navLink
 	ReadOnly    bool
-	AnswersForm bool
+	// NeedsScriptEarly is true if the script must run while the page loads: see page.js and
+	// slowoverview.js.
+	NeedsScriptEarly bool
 }
 
 // An environment identifies the installation, so that users don't mistake production for staging.
@@ -55,11 +57,11 @@ func (h *handler) newPageHeader(r *request, name string) pageHeader {
 	waitForExtras := h.startLoadingExtras(r.Context(), headerTimeout)
 	counts := h.menuCounts(r)
 	f := pageHeader{
-		Title:       pageTitle(r, name),
-		Environment: h.environment(),
-		Links:       h.navLinks(counts, waitForExtras()),
-		ReadOnly:    !r.mayChange,
-		AnswersForm: r.isPost(),
+		Title:            pageTitle(r, name),
+		Environment:      h.environment(),
+		Links:            h.navLinks(counts, waitForExtras()),
+		ReadOnly:         !r.mayChange,
+		NeedsScriptEarly: r.isPost() || name == "",
 	}
 	for i, l := range f.Links {
 		f.Links[i].Current = l.Name == h.navSection(r, name)

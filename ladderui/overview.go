@@ -1,6 +1,7 @@
 package ladderui
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -21,7 +22,6 @@ const (
 // before the failed and parking queues are scanned.
 type overviewPage struct {
 	*dashboard
-	Tabs     []tab
 	Findings findingsPage
 	Notes    []string // the findings that are not problems
 	Healthy  bool
@@ -37,7 +37,7 @@ type reasonsSection struct {
 	// ReadAt is when this replica last grouped the failed messages, and zero if it never has. It is
 	// nil if there are no failed messages.
 	ReadAt *time.Time
-	// Board is shown below the reasons. It is nil on a queue's page, which shows it above them.
+	// Board is shown below the reasons. It is nil if the page has written it already.
 	Board *dashboard
 	// Failed lists the first few failed queues whose messages Reasons does not count in full, for
 	// example because the queue is too large to scan. MoreFailed counts the rest of those queues.
@@ -50,7 +50,10 @@ type reasonsSection struct {
 // showOverview shows the findings, totals, queues and failure reasons.
 func (h *handler) showOverview(r *request) (any, error) {
 	waitForExtras := h.startLoadingExtras(r.Context(), optionalDataTimeout)
+	inspecting, endInspection := context.WithCancel(r.Context())
+	out := h.newOverviewWriter(inspecting, r, waitForExtras)
 	report, findings, err := h.inspect(r)
+	endInspection()
 	if err == nil && hasFinding(report, ops.LadderMissing) {
 		err = errNoLadder(report)
 	}
@@ -58,7 +61,6 @@ func (h *handler) showOverview(r *request) (any, error) {
 		return nil, err
 	}
 	page := overviewPage{dashboard: h.newDashboard(r, report, waitForExtras, ""), Findings: findings.forOverview(maxOverviewFindings)}
-	page.Tabs = page.Period.tabs("./")
 	page.Notes = overview.FindingNotes(report)
 	unseen := slices.Clone(report.Unseen)
 	if i := slices.Index(unseen, outageUnchecked); i >= 0 { // a load may find a problem, so say this at the top
@@ -69,9 +71,11 @@ func (h *handler) showOverview(r *request) (any, error) {
 	page.APIUnreachable = hasFinding(report, ops.ManagementUnreachable)
 	nothingFound := !findings.hasProblems() && report.Stranded == ""
 	page.Healthy = nothingFound && page.IsHealthy() && !page.HasRetries
-	r.write("overview", page)
+	out.writeTop(page)
 	why := h.newReasonsSection(r, report, page.dashboard, h.queues(report, r.mayChange))
-	why.Board = page.dashboard
+	if !out.isSentAhead {
+		why.Board = page.dashboard
+	}
 	why.Unseen = unseen
 	if h.Timers == nil {
 		why.Unseen = append(why.Unseen, "timers, because this page has no database")

@@ -277,7 +277,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	mayChange := !h.ReadOnly && (h.MayChange == nil || h.MayChange(r))
-	h.route(w, &request{Request: r, mayChange: mayChange}) //nolint:contextcheck // r carries the context
+	h.route(w, &request{Request: r, began: time.Now(), mayChange: mayChange}) //nolint:contextcheck // r carries the context
 }
 
 func (h *handler) route(w http.ResponseWriter, r *request) {

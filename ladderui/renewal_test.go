@@ -262,7 +262,8 @@ func TestTheOverviewBeginsWithWhatBroke(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	s.store(queue, 1, func(int, *amqp.Publishing) {})
-	assert.Regexp(t, `(?s)id="tiles".*Why messages fail.*id="charts".*<h2>Queues`, s.await("", "Why messages fail"))
+	s.await("", "Why messages fail") // a slow load sends its parts in another order
+	assert.Regexp(t, `(?s)id="tiles".*Why messages fail.*id="charts".*<h2>Queues`, s.await("waiting?of=overview", "Why messages fail"))
 }
 
 func TestOpenPagesShareOneSurvey(t *testing.T) {

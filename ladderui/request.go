@@ -22,6 +22,7 @@ import (
 // A request is an authorized request for a page.
 type request struct {
 	*http.Request
+	began           time.Time
 	mayChange       bool
 	isRenewal       bool                        // an open page asks for itself again, so the request must read no messages
 	write           func(part string, data any) // renders the named template and flushes it to the browser
@@ -29,6 +30,10 @@ type request struct {
 	journalErr      atomic.Pointer[error]       // a failure to record the change in the journal; cleared once shown
 	brokerReport    *ops.Report                 // nil until the request has fetched one; the page header reuses it
 	writingProgress bool                        // true during writeProgress, which can run in the middle of a broker call or a scan
+
+	// sendAhead, if set, writes other parts of the page while the work of runWithProgress is slow. It
+	// reports whether it has written any, and stops waiting for them when the channel is closed.
+	sendAhead func(workEnded <-chan struct{}) bool
 }
 
 // writeProgress shows a progress text, which disappears when the next part of the page arrives.
@@ -41,15 +46,22 @@ func (r *request) writeProgress(progress string) {
 	r.writingProgress = false
 }
 
-// runWithProgress calls the function work, and shows the progress text if the call takes over a
-// second. The function must not write to the page.
+const progressDelay = time.Second
+
+// runWithProgress calls the function work, and shows the progress text if the request becomes older
+// than progressDelay meanwhile. The function must not write to the page.
 func (r *request) runWithProgress(progress string, work func()) {
+	ended := make(chan struct{})
 	written := make(chan struct{})
-	timer := time.AfterFunc(time.Second, func() {
+	timer := time.AfterFunc(progressDelay-time.Since(r.began), func() {
 		defer close(written)
 		r.writeProgress(progress)
+		if r.sendAhead != nil && r.sendAhead(ended) {
+			r.writeProgress(progress) // the new parts have hidden the first text
+		}
 	})
 	defer func() {
+		close(ended)
 		if !timer.Stop() {
 			<-written
 		}

@@ -15,6 +15,7 @@ import (
 func requestWith(ctx context.Context, isRenewal bool) *request {
 	return &request{
 		Request:   httptest.NewRequestWithContext(ctx, http.MethodGet, "/", nil),
+		began:     time.Now(),
 		isRenewal: isRenewal,
 		write:     func(string, any) {},
 	}

@@ -1,0 +1,107 @@
+package ladderui_test
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/chromedp/cdproto/input"
+	"github.com/chromedp/chromedp"
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/test/testwait"
+	"github.com/rabbitladder/ladder/ops"
+)
+
+// holdInspections makes inspections wait, but not counts, until the caller calls release.
+func (s *site) holdInspections() (release func()) {
+	s.Helper()
+	released := make(chan struct{})
+	s.proxyAPI(func(r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/api/feature-flags") {
+			select {
+			case <-released:
+			case <-r.Context().Done():
+			}
+		}
+	})
+	return sync.OnceFunc(func() { close(released) })
+}
+
+// openSlowOverview returns when the table of queues is visible, and does not wait for the rest.
+func (s *site) openSlowOverview(scripts bool) *tab {
+	s.Helper()
+	page := s.open("page.css", scripts)
+	eval[string](page, `location.href = "./"`)
+	require.True(s, testwait.Poll(stepLimit, func() bool {
+		hasTable, _ := chromedp.Run(page.ctx, chromedp.Evaluate[bool](`!!document.querySelector("#ahead ~ .progress, .current")`)) // it fails between two pages
+		return hasTable
+	}))
+	return page
+}
+
+// partsOfOverview lists the parts in the order of the document.
+const partsOfOverview = `[...document.querySelectorAll("#findings, #tiles, #reasons, #board, #ahead, #news")].map((part) => part.id).join(" ")`
+
+func TestASlowOverviewIsNotGreenBeforeItsInspectionEnds(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.await("", "Pause mailer")
+	release := s.holdInspections()
+	page := s.openSlowOverview(true)
+	assert.Regexp(t, `(?s)Checking the ladder.*Ready.*Pause…`, page.text())
+	assert.NotContains(t, page.text(), "No problems found")
+
+	release()
+	page.sees("No problems found")
+	assert.NotContains(t, page.text(), "Checking the ladder")
+}
+
+func TestTheLatePartsOfAnOverviewMoveNoOtherButtonUnderThePointer(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 3, func(int, *amqp.Publishing) {})
+	for i := range 9 {
+		name := fmt.Sprint("queue-", i)
+		require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: name}))
+	}
+	s.reasons("smtp: connection refused")
+	s.await("", "Pause queue-8")
+	release := s.holdInspections()
+	page := s.openSlowOverview(true)
+	const last = `[...document.querySelectorAll(".queues .button")].at(-1)`
+	aimedAt := eval[string](page, last+`.ariaLabel`)
+	center := eval[[]float64](page, `(({x, y, width, height}) => [x + width / 2, y + height / 2])(`+last+`.getBoundingClientRect())`)
+	page.do(chromedp.MouseEvent(input.DispatchMouseEventTypeMouseMoved, center[0], center[1]))
+	eval[bool](page, `window.guarded = [], window.guard = keepingAim,
+		keepingAim = (change) => guard(() => (change(), guarded.push(...document.querySelectorAll("#findings, #reasons")))), true`)
+	page.waitFor(`!isPointerMoving()`)
+
+	release()
+	page.sees("smtp: connection refused", "3 failed")
+	underPointer := eval[string](page, fmt.Sprintf(`document.elementFromPoint(%f, %f).closest(".button")?.ariaLabel ?? ""`, center[0], center[1]))
+	assert.Contains(t, []string{aimedAt, ""}, underPointer)
+	assert.Equal(t, 2, eval[int](page, `new Set(guarded).size`), "both parts have arrived under the guard")
+	assert.Equal(t, "findings tiles reasons board news", eval[string](page, partsOfOverview))
+
+	eval[bool](page, `window.parts = [...document.querySelectorAll("#findings, #tiles, #reasons, #board")], true`)
+	page.renew()
+	assert.True(t, eval[bool](page, `parts.every((part) => part.isConnected)`), "a renewal recognizes the parts")
+}
+
+func TestASlowOverviewIsCompleteWithoutScripts(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 3, func(int, *amqp.Publishing) {})
+	s.reasons("smtp: connection refused")
+	release := s.holdInspections()
+	page := s.openSlowOverview(false)
+	release()
+	page.sees("its findings follow below the queues", "3 failed", "smtp: connection refused")
+	assert.Equal(t, "tiles board ahead findings reasons news", eval[string](page, partsOfOverview))
+	assert.NotContains(t, page.text(), "Checking the ladder")
+}
