@@ -1,6 +1,10 @@
 package ladderui
 
-import "net/http"
+import (
+	"maps"
+	"net/http"
+	"slices"
+)
 
 // Stop ends the work that the requests of a page have left in the background.
 func Stop(page http.Handler) {
@@ -8,3 +12,6 @@ func Stop(page http.Handler) {
 		h.background.stop()
 	}
 }
+
+// PageNames returns the last segment of each page's path.
+func PageNames() []string { return slices.Sorted(maps.Keys(pages)) }
