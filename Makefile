@@ -138,6 +138,7 @@ test-long: ## run the slowest fault tests, which the two targets above leave out
 	@scripts/ensure-postgres
 	@scripts/ensure-promtool
 	@scripts/ensure-chromium
+	@scripts/ensure-webkit
 	@scripts/ensure-faketime
 	@$(WITHBROKER) $(SLOWTEST) -tags grafana -run '^TestFaultLong' -p 2 -parallel 5 $(TESTFLAGS)
 
