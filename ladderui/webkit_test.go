@@ -1,16 +1,82 @@
 package ladderui_test
 
 import (
+	"io"
+	"net/http"
+	"path"
+	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // The other tests use Chromium. This one repeats a few of their steps in the engine of Safari.
 func TestFaultLongInWebKit(t *testing.T) { //nolint:tparallel // one browser at a time
 	t.Parallel()
+	t.Run("search", func(t *testing.T) { searchShowsOnlyItsNewestProgress(t, true) })
+	t.Run("search without scripts", func(t *testing.T) { searchShowsOnlyItsNewestProgress(t, false) })
 	t.Run("renewal", overviewRenewsItself)
+}
+
+// The gateway sends each part of a recorded answer only after the browser has shown the last one.
+func searchShowsOnlyItsNewestProgress(t *testing.T, scripts bool) {
+	t.Helper()
+	const (
+		search = "find?text=ada"
+		first  = `<p class="note progress">Searching.</p>`
+		second = `<p class="note progress">Searched 1 of 3 places.</p>`
+		third  = `<p class="note progress">Searched 2 of 3 places.</p>`
+	)
+	s := newSite(t, nil)
+	top, rest, hasProgress := strings.Cut(s.await(search, "Nothing was found"), first)
+	require.True(t, hasProgress)
+	parts := make(chan string, 4)
+	g := s.newGateway()
+	g.use(func(w http.ResponseWriter, r *http.Request) {
+		name := path.Base(r.URL.Path)
+		switch {
+		case name == "find":
+			streamParts(w, r, parts)
+		case name == "page.js" && !scripts:
+			http.NotFound(w, r)
+		default:
+			s.server.Config.Handler.ServeHTTP(w, r)
+		}
+	})
+	page := newWebKit(t)
+
+	parts <- top + first
+	page.startOpening(g.url + search)
+	page.sees("Searching.")
+	parts <- second
+	page.sees("Searched 1 of")
+	parts <- third
+	page.sees("Searched 2 of")
+	assert.NotRegexp(t, `Searching\.|Searched 1 of`, page.text(), "while the page arrives")
+
+	parts <- rest
+	close(parts)
+	page.waitUntilLoaded()
+	page.sees("Nothing was found")
+	assert.NotRegexp(t, `Searching\.|Searched \d`, page.text(), "on the finished page")
+}
+
+// streamParts sends each part of a page at once, until the channel closes or the browser leaves.
+func streamParts(w http.ResponseWriter, r *http.Request, parts <-chan string) {
+	for {
+		select {
+		case part, isOpen := <-parts:
+			if !isOpen {
+				return
+			}
+			_, _ = io.WriteString(w, part)
+			_ = http.NewResponseController(w).Flush()
+		case <-r.Context().Done():
+			return
+		}
+	}
 }
 
 func overviewRenewsItself(t *testing.T) {
