@@ -306,10 +306,10 @@ func intercept(site http.Handler, next http.HandlerFunc) http.HandlerFunc {
 // A shownButton is a button as the browser has it.
 type shownButton struct{ Text, Markup string }
 
-// allButtons includes the links that look like buttons. It omits disabled inputs, which only keep
+// allButtons includes the links that look like buttons. It omits hidden inputs, which only keep
 // the Enter key from submitting a form.
 const allButtons = `[...document.querySelectorAll(
-	"button, .button, input:enabled:is([type=submit], [type=button], [type=image], [type=reset])")]`
+	"button, .button, input:not([hidden]):is([type=submit], [type=button], [type=image], [type=reset])")]`
 
 // awaitButtons returns the page's buttons, and fails if they differ from the table. It loads the
 // page again while one is missing, because the broker's statistics lag behind.

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -56,6 +58,24 @@ func TestPagesShowEachMessageOnce(t *testing.T) {
 	require.Equal(t, forward, back)
 	_, text := s.ask(http.MethodGet, "messages?queue=mailer.failed&after=9999999999999.0", nil)
 	require.Contains(t, text, "1 to 50 of 160", "a page that has become empty")
+}
+
+func TestEnterOnATickedBoxSendsNoForm(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 2, func(int, *amqp.Publishing) {})
+	g, posts := s.newCountingGateway()
+	page := s.openURL(g.url+"messages?queue=mailer.failed", true)
+	eval[bool](page, watchForms)
+	const box = `//input[@aria-label="Select id-0"]`
+	page.click(box)
+	page.do(chromedp.SendKeys(box, kb.Enter))
+	require.False(t, eval[bool](page, hasPosted))
+
+	page.click(`//button[.="Drop selected…"]`)
+	page.sees("Drop 1 message")
+	assert.True(t, eval[bool](page, hasPosted))
+	assert.EqualValues(t, 1, posts.Load())
 }
 
 func TestManyGroups(t *testing.T) {

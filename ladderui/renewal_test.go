@@ -511,14 +511,7 @@ func TestARenewalPerformsNoAction(t *testing.T) {
 func TestReloadAndBackRepeatNoAction(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
-	var posts atomic.Int64
-	g := s.newGateway()
-	g.use(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodPost {
-			posts.Add(1)
-		}
-		s.server.Config.Handler.ServeHTTP(w, r)
-	})
+	g, posts := s.newCountingGateway()
 	page := s.openURL(g.url+"queue?name=mailer", true)
 	page.click(`//button[.="Pause"]`)
 	page.sees("mailer is paused for 1h.")

@@ -18,6 +18,7 @@ func TestFaultLongInWebKit(t *testing.T) { //nolint:tparallel // one browser at 
 	t.Run("search", func(t *testing.T) { searchShowsOnlyItsNewestProgress(t, true) })
 	t.Run("search without scripts", func(t *testing.T) { searchShowsOnlyItsNewestProgress(t, false) })
 	t.Run("renewal", overviewRenewsItself)
+	t.Run("enter", enterOnATickedBoxSendsNoForm)
 }
 
 // The gateway sends each part of a recorded answer only after the browser has shown the last one.
@@ -88,4 +89,22 @@ func overviewRenewsItself(t *testing.T) {
 	s.store(queue, 3, func(int, *amqp.Publishing) {})
 	page.sees("3 failed")
 	assert.NotRegexp(t, "No problems found|out of date", page.text())
+}
+
+func enterOnATickedBoxSendsNoForm(t *testing.T) {
+	s := newSite(t, nil)
+	s.store(queue, 2, func(int, *amqp.Publishing) {})
+	g, posts := s.newCountingGateway()
+	page := newWebKit(t)
+	page.open(g.url + "messages?queue=mailer.failed")
+	require.NoError(t, page.eval(watchForms, nil))
+	const box = `//input[@aria-label="Select id-0"]`
+	page.click(box)
+	page.press(box, enterKey)
+	require.False(t, page.isTrue(hasPosted))
+
+	page.submit(`//button[.="Drop selected…"]`)
+	page.sees("Drop 1 message")
+	assert.True(t, page.isTrue(hasPosted))
+	assert.EqualValues(t, 1, posts.Load(), "POST requests")
 }
