@@ -10,15 +10,38 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/test/testwait"
+	"github.com/rabbitladder/ladder/ops"
 )
 
 // The other tests use Chromium. This one repeats a few of their steps in the engine of Safari.
 func TestFaultLongInWebKit(t *testing.T) { //nolint:tparallel // one browser at a time
 	t.Parallel()
+	t.Run("reload", reloadRepeatsNoAction)
 	t.Run("search", func(t *testing.T) { searchShowsOnlyItsNewestProgress(t, true) })
 	t.Run("search without scripts", func(t *testing.T) { searchShowsOnlyItsNewestProgress(t, false) })
 	t.Run("renewal", overviewRenewsItself)
 	t.Run("enter", enterOnATickedBoxSendsNoForm)
+}
+
+func reloadRepeatsNoAction(t *testing.T) {
+	s := newSite(t, nil)
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: queue}))
+	require.NoError(t, s.operator.Pause(testwait.Context(t), queue))
+	s.await("findings", "queue-paused")
+	g, posts := s.newCountingGateway()
+	page := newWebKit(t)
+	page.open(g.url + "findings")
+	page.submit(`//button[.="Resume"]`)
+	page.sees("mailer is resumed.")
+
+	require.NoError(t, s.operator.Pause(testwait.Context(t), queue)) // a colleague's pause
+	page.reload()
+	assert.EqualValues(t, 1, posts.Load(), "POST requests")
+	isPaused, err := s.operator.IsPaused(testwait.Context(t), queue)
+	require.NoError(t, err)
+	assert.True(t, isPaused, "the colleague's pause must stay")
 }
 
 // The gateway sends each part of a recorded answer only after the browser has shown the last one.
