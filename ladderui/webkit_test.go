@@ -22,6 +22,7 @@ func TestFaultLongInWebKit(t *testing.T) { //nolint:tparallel // one browser at 
 	t.Run("search", func(t *testing.T) { searchShowsOnlyItsNewestProgress(t, true) })
 	t.Run("search without scripts", func(t *testing.T) { searchShowsOnlyItsNewestProgress(t, false) })
 	t.Run("renewal", overviewRenewsItself)
+	t.Run("slow overview", latePartsOfAnOverviewTakeTheirPlaces)
 	t.Run("enter", enterOnATickedBoxSendsNoForm)
 }
 
@@ -112,6 +113,23 @@ func overviewRenewsItself(t *testing.T) {
 	s.store(queue, 3, func(int, *amqp.Publishing) {})
 	page.sees("3 failed")
 	assert.NotRegexp(t, "No problems found|out of date", page.text())
+}
+
+func latePartsOfAnOverviewTakeTheirPlaces(t *testing.T) {
+	s := newSite(t, nil)
+	s.store(queue, 3, func(int, *amqp.Publishing) {})
+	s.reasons("smtp: connection refused")
+	page := newWebKit(t)
+	release := s.holdInspections()
+	page.startOpening(s.server.URL + "/admin/ladder/")
+	page.waitFor(`!!document.querySelector(".current")`)
+	assert.Regexp(t, `(?s)Checking the ladder.*Ready.*Pause…`, page.text())
+	assert.Equal(t, 1, strings.Count(page.text(), "Checking the ladder"))
+
+	release()
+	page.waitUntilLoaded()
+	assert.Regexp(t, `(?s)3 failed.*Ready.*smtp: connection refused.*Pause…`, page.text())
+	assert.NotContains(t, page.text(), "Checking the ladder")
 }
 
 func enterOnATickedBoxSendsNoForm(t *testing.T) {
