@@ -1,7 +1,6 @@
 package ladderui
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -50,10 +49,9 @@ type reasonsSection struct {
 // showOverview shows the findings, totals, queues and failure reasons.
 func (h *handler) showOverview(r *request) (any, error) {
 	waitForExtras := h.startLoadingExtras(r.Context(), optionalDataTimeout)
-	inspecting, endInspection := context.WithCancel(r.Context())
-	out := h.newOverviewWriter(inspecting, r, waitForExtras)
+	out, stopCounting := h.newOverviewWriter(r, waitForExtras)
 	report, findings, err := h.inspect(r)
-	endInspection()
+	stopCounting()
 	if err == nil && hasFinding(report, ops.LadderMissing) {
 		err = errNoLadder(report)
 	}

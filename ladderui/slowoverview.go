@@ -13,18 +13,20 @@ import (
 
 // An overviewWriter writes the overview's tiles and its board, which has the charts and the table.
 type overviewWriter struct {
+	h *handler
 	r *request
 	// board is the dashboard whose tiles have been written, or nil.
 	board       *dashboard
 	isSentAhead bool // the board has been written too
 }
 
-// newOverviewWriter sets r.sendAhead, unless r is a renewal. The context must end with the
-// inspection, because counts would miss the messages that the grouping holds.
-func (h *handler) newOverviewWriter(ctx context.Context, r *request, waitForExtras func() extras) *overviewWriter {
-	w := &overviewWriter{r: r}
+// newOverviewWriter sets r.sendAhead, unless r is a renewal. Call stopCounting when the inspection
+// has ended, because counts would miss the messages that the grouping holds.
+func (h *handler) newOverviewWriter(r *request, waitForExtras func() extras) (w *overviewWriter, stopCounting func()) {
+	w = &overviewWriter{h: h, r: r}
+	ctx, stopCounting := context.WithCancel(r.Context())
 	if r.isRenewal {
-		return w
+		return w, stopCounting
 	}
 	counted := h.startCounting(ctx)
 	r.sendAhead = func(workEnded <-chan struct{}) bool {
@@ -32,6 +34,7 @@ func (h *handler) newOverviewWriter(ctx context.Context, r *request, waitForExtr
 			select {
 			case report := <-counted:
 				if report != nil && len(report.Queues) > 0 { // the zeros of a missing ladder would mislead
+					r.brokerReport = report
 					w.board = h.newDashboard(r, report, waitForExtras, "")
 					r.write("tiles ahead", w.board)
 				}
@@ -40,7 +43,7 @@ func (h *handler) newOverviewWriter(ctx context.Context, r *request, waitForExtr
 		}
 		return w.sendBoardAhead()
 	}
-	return w
+	return w, stopCounting
 }
 
 // writeTop writes the overview down to its tiles, or only the problems if the tiles have gone ahead.
@@ -58,14 +61,26 @@ func (w *overviewWriter) sendBoardAhead() bool {
 	if w.board == nil || w.isSentAhead {
 		return false
 	}
-	w.r.write("board ahead", w.board)
+	w.r.write("board ahead", earlyBoard{Board: w.board, h: w.h, report: w.r.brokerReport})
 	w.isSentAhead = true
 	return true
 }
 
+// An earlyBoard also has the parts of the menu, because the page header was often written before
+// the broker had answered.
+type earlyBoard struct {
+	Board  *dashboard
+	h      *handler
+	report *ops.Report
+}
+
+func (b earlyBoard) Environment() environment { return b.h.environment() }
+
+func (b earlyBoard) Links() []navLink { return b.h.navLinks(b.report, b.Board.extras) }
+
 // countsDelay is when a load asks for counts besides its inspection. The inspection of a near broker
-// has usually ended by then. The delay is shorter than that of the progress text, whose page header
-// would otherwise ask first, and give up after headerTimeout.
+// has usually ended by then. The delay is shorter than progressDelay. Otherwise the page header would
+// ask first, and give up after headerTimeout.
 const countsDelay = progressDelay / 2
 
 // startCounting asks for the counts after countsDelay, unless ctx ends first. The channel delivers

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/chromedp/cdproto/input"
 	"github.com/chromedp/chromedp"
@@ -13,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -61,6 +63,23 @@ func TestASlowOverviewIsNotGreenBeforeItsInspectionEnds(t *testing.T) {
 	assert.NotContains(t, page.text(), "Checking the ladder")
 }
 
+func TestTheMenuOfASlowOverviewGetsTheCountsOfItsTable(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 3, func(int, *amqp.Publishing) {})
+	s.await("", "3 failed")
+	s.proxyAPI(func(r *http.Request) {
+		switch {
+		case strings.HasPrefix(r.URL.Path, "/api/feature-flags"):
+			<-r.Context().Done()
+		case r.URL.Path == "/api/overview":
+			time.Sleep(2 * time.Second) // the page header does not wait so long
+		}
+	})
+	menu := eval[string](s.openSlowOverview(true), `document.querySelector("header").innerText`)
+	contains(t, menu, fixture.VHostOf(t, s.url), "Failed\n3\n")
+}
+
 func TestTheLatePartsOfAnOverviewMoveNoOtherButtonUnderThePointer(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
@@ -77,15 +96,19 @@ func TestTheLatePartsOfAnOverviewMoveNoOtherButtonUnderThePointer(t *testing.T) 
 	aimedAt := eval[string](page, last+`.ariaLabel`)
 	center := eval[[]float64](page, `(({x, y, width, height}) => [x + width / 2, y + height / 2])(`+last+`.getBoundingClientRect())`)
 	page.do(chromedp.MouseEvent(input.DispatchMouseEventTypeMouseMoved, center[0], center[1]))
-	eval[bool](page, `window.guarded = [], window.guard = keepingAim,
-		keepingAim = (change) => guard(() => (change(), guarded.push(...document.querySelectorAll("#findings, #reasons")))), true`)
+	eval[bool](page, `window.guarded = [], window.guard = keepingAim, keepingAim = (change) => guard(() => {
+		const late = [...document.querySelectorAll("#ahead ~ * > #findings, #ahead ~ #reasons")];
+		const hidden = late.filter((part) => !part.checkVisibility());
+		change();
+		guarded.push(...hidden.filter((part) => part.checkVisibility()).map((part) => part.id));
+	}), true`)
 	page.waitFor(`!isPointerMoving()`)
 
 	release()
 	page.sees("smtp: connection refused", "3 failed")
 	underPointer := eval[string](page, fmt.Sprintf(`document.elementFromPoint(%f, %f).closest(".button")?.ariaLabel ?? ""`, center[0], center[1]))
 	assert.Contains(t, []string{aimedAt, ""}, underPointer)
-	assert.Equal(t, 2, eval[int](page, `new Set(guarded).size`), "both parts have arrived under the guard")
+	assert.Equal(t, []string{"findings", "reasons"}, eval[[]string](page, `guarded`), "both parts must appear under the guard")
 	assert.Equal(t, "findings tiles reasons board news", eval[string](page, partsOfOverview))
 
 	eval[bool](page, `window.parts = [...document.querySelectorAll("#findings, #tiles, #reasons, #board")], true`)
