@@ -81,7 +81,8 @@ func (h *handler) inspectBroker(ctx context.Context) (*ops.Report, error) {
 		return h.Operator.Survey(ctx)
 	}
 	defer unlockLevels()
-	unlockParking, err := h.lockMessages(ctx, h.Operator.Ladder().ParkingQueue(), shortLockTimeout)
+	// The inspection holds too few messages to outdate the counts that other requests wait for.
+	unlockParking, err := h.queueLocks.lock(ctx, h.Operator.Ladder().ParkingQueue(), shortLockTimeout)
 	if err != nil {
 		return h.Operator.Survey(ctx)
 	}
@@ -137,7 +138,7 @@ func (h *handler) sharedSurvey(ctx context.Context, attention []string) (inspect
 	if !isContradicted || time.Since(found.at) < minSurveyInterval {
 		return found, err
 	}
-	h.surveyCache.invalidate()
+	h.afterContradiction()
 	return h.surveyCache.get(ctx, &h.background, maxSurveyAge, survey)
 }
 

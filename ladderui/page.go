@@ -333,14 +333,16 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 	switch {
 	case r.isPost():
 		if to := h.handlePost(w, r, name); to != "" {
-			h.afterChange(r.FormValue("queue"), pages[name].needsTimers)
 			w.Header().Set("Location", string(to)) // http.Redirect would need to know the mount path
 			w.WriteHeader(http.StatusSeeOther)
 			_, _ = out.Write(nil) // extends the write deadline
 			return
 		}
 	case !r.isRenewal:
-		showStoredResult(w, r)
+		if done, found := takeStoredResult(w, r); found {
+			h.afterChange("", pages[name].needsTimers) // another replica may have made the change
+			r.writeOutcome(done, nil)
+		}
 	}
 	h.writeContent(r, name)
 }
@@ -353,8 +355,12 @@ func (h *handler) handlePost(w http.ResponseWriter, r *request, name string) tem
 		to, err := page.redirect(h, r)
 		if err != nil {
 			r.writeResult("", err)
+			return ""
 		}
-		if to != "" || err != nil {
+		if to != "" {
+			if page.needsTimers { // the other redirects only ask for a confirmation
+				h.afterChangingTimers()
+			}
 			return to
 		}
 	}
@@ -366,6 +372,7 @@ func (h *handler) handlePost(w http.ResponseWriter, r *request, name string) tem
 		r.writeOutcome(done, err)
 		return ""
 	}
+	h.afterChange("", page.needsTimers)
 	storeResult(w, r, done)
 	here := url.URL{Path: "./" + name, RawQuery: r.URL.RawQuery}
 	return template.URL(here.String()) //nolint:gosec // G203: the address goes only into a header

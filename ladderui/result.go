@@ -42,27 +42,25 @@ func storeResult(w http.ResponseWriter, r *request, done outcome) {
 	if err := r.journalErr.Load(); err != nil {
 		values.Set("unnoted", humanize.Shorten(errorText(*err), maxErrorBytes))
 	}
-	http.SetCookie(w, newResultCookie(r, resultCookieName(r), values.Encode()))
+	setResultCookie(w, r, resultCookieName(r), values.Encode())
 }
 
-// showStoredResult shows the result that the request's cookie has, if any, and deletes the
-// cookie. It must run before the page's first part.
-func showStoredResult(w http.ResponseWriter, r *request) {
+// takeStoredResult returns the result in the request's cookie, restores r.journalErr, and deletes
+// the cookie. It must run before the page's first part.
+func takeStoredResult(w http.ResponseWriter, r *request) (done outcome, found bool) {
 	cookie, err := r.Cookie(resultCookieName(r))
 	if err != nil { // some clients send a referrer only after a redirect
 		cookie, err = r.Cookie(resultCookiePrefix)
 	}
 	if err != nil {
-		return
+		return outcome{}, false
 	}
-	deletion := newResultCookie(r, cookie.Name, "")
-	deletion.MaxAge = -1
-	http.SetCookie(w, deletion)
+	setResultCookie(w, r, cookie.Name, "")
 	values, _ := url.ParseQuery(cookie.Value) // a damaged cookie shows its intact values
 	if text := values.Get("unnoted"); text != "" {
 		r.journalErr.Store(new(errors.New(text)))
 	}
-	r.writeOutcome(outcome{Key: values.Get("key"), Text: values.Get("text")}, nil)
+	return outcome{Key: values.Get("key"), Text: values.Get("text")}, true
 }
 
 const resultCookiePrefix = "ladder-result"
@@ -78,14 +76,19 @@ func resultCookieName(r *request) string {
 	return resultCookiePrefix + "-" + referrer.Port()
 }
 
-// newResultCookie returns a cookie without a path, which browsers limit to the page's directory.
-func newResultCookie(r *request, name, value string) *http.Cookie {
-	return &http.Cookie{
+// setResultCookie sets a cookie without a path, which browsers limit to the page's directory. An
+// empty value deletes the cookie.
+func setResultCookie(w http.ResponseWriter, r *request, name, value string) {
+	seconds := 60
+	if value == "" {
+		seconds = -1
+	}
+	http.SetCookie(w, &http.Cookie{ //nolint:gosec // G124: the page also works without TLS
 		Name:     name,
 		Value:    value,
-		MaxAge:   60,
+		MaxAge:   seconds,
 		Secure:   r.TLS != nil,
 		HttpOnly: true,
 		SameSite: http.SameSiteLaxMode,
-	}
+	})
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/chromedp/chromedp"
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -166,4 +167,27 @@ func TestAReloadWithoutScriptsKeepsALaterPause(t *testing.T) {
 	paused, err := s.operator.IsPaused(testwait.Context(t), queue)
 	require.NoError(t, err)
 	assert.True(t, paused)
+}
+
+func TestAReplicaForgetsItsCountsWhenItShowsTheResultOfAnother(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.await("", "No problems found")
+	s.await("waiting?of=menu", `id="count-findings" data-live>0<`)
+	here := s.newVisitor()
+	there := here // with the same cookies
+	there.site = &site{TB: t}
+	there.serve(s.operator, nil)
+	there.submit("", doing("pause mailer"))
+	assert.Regexp(t, `Findings unknown.*mailer is paused\.`, here.load("explain"))
+}
+
+func TestAskingForAConfirmationOutdatesNothing(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.store(queue, 1, func(int, *amqp.Publishing) {})
+	s.reasons("smtp: connection refused")
+	got := s.newVisitor().send(http.MethodPost, "messages?queue=mailer.failed", doing("drop all"))
+	require.Equal(t, http.StatusSeeOther, got.status)
+	assert.Contains(t, s.get("waiting?of=menu"), `id="count-findings" data-live><b class="bad">1<`)
 }

@@ -34,12 +34,12 @@ type caches struct {
 	timerCache cache[timerSummary]
 }
 
-// afterReading is called when a request has finished with a queue's messages. Counts from that time
-// miss the messages that the request held, or include those that it has moved.
+// afterReading is called when a request has finished with a queue's messages. Counts that were taken
+// meanwhile miss the messages that the request held, or include those that it has moved.
 func (c *caches) afterReading() { c.countsCache.invalidate() }
 
-// afterChange is called for each POST. The queue is the failed or parking queue that the form
-// names, or "".
+// afterChange is called before a page shows the result of an action. The queue is the failed or
+// parking queue that the action names, or "".
 func (c *caches) afterChange(queue string, changesTimers bool) {
 	c.countsCache.invalidate()
 	c.recentCounts.Store(nil)
@@ -47,9 +47,14 @@ func (c *caches) afterChange(queue string, changesTimers bool) {
 	c.lastFindingCount.Store(nil)
 	c.groupCache.invalidate(queue)
 	if changesTimers { // counting a million timers is slow
-		c.timerCache.invalidate()
+		c.afterChangingTimers()
 	}
 }
+
+func (c *caches) afterChangingTimers() { c.timerCache.invalidate() }
+
+// afterContradiction is called when the counts show something that the shared survey does not.
+func (c *caches) afterContradiction() { c.surveyCache.invalidate() }
 
 // afterLosingBroker is called when a renewal has got no counts. The broker may have restarted.
 func (c *caches) afterLosingBroker() {
