@@ -246,16 +246,17 @@ func TestAnOpenOverviewKeepsItsLastCountsWithOneLink(t *testing.T) {
 	s.store(queue, 1, func(int, *amqp.Publishing) {})
 	s.store("billing", 1, func(int, *amqp.Publishing) {})
 	s.noteRetry("billing", "disk full")
-	for _, text := range []string{"disk full", "has changed since"} {
+	require.NoError(t, s.channel().Publish("", s.operator.Ladder().ParkingQueue(), false, false, amqp.Publishing{}))
+	for _, text := range []string{"disk full", "has changed since", "parking has messages that"} {
 		s.await("waiting?of=overview", text)
 	}
 
-	reasons := found(s.await("waiting?of=overview", "has not read"), `(?s)<h2>Why messages fail(.*?)</section>`)[0]
-	text := plainly(reasons)
+	page := s.await("waiting?of=overview", "billing.failed has messages that")
+	text := plainly(found(page, `(?s)<h2>Why messages fail(.*?)</section>`)[0])
 	contains(t, text, "smtp: connection refused mailer 0 3 ", "disk full billing 1 – ")
 	assert.Regexp(t, `mailer.failed has changed since it was read at .*\. billing.failed has messages that this page has not read. Read them`, text)
 	assert.NotContains(t, text, "?")
-	assert.Equal(t, 1, strings.Count(reasons, `href=""`))
+	assert.Equal(t, 1, strings.Count(page, `href=""`))
 }
 
 func TestTheOverviewBeginsWithWhatBroke(t *testing.T) {
