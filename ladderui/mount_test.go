@@ -57,7 +57,8 @@ func TestThePageBehindALogin(t *testing.T) {
 	assert.NotContains(t, onCall.Body.String(), "read-only")
 }
 
-// A download is buffered, because it holds a queue's messages until the reader has taken all of it.
+// nginx should buffer a download, because a slow reader would otherwise keep the queue's messages
+// unacknowledged.
 func TestNginxBuffersOnlyDownloads(t *testing.T) {
 	t.Parallel()
 	s := &site{TB: t}

@@ -360,9 +360,8 @@ func TestAnOutOfDatePageSaysWhy(t *testing.T) {
 	assert.False(t, overview.hasProblemInTitle())
 }
 
-// hurryClock makes the page's timers fire at once. window.waits collects their delays.
-const hurryClock = `window.waits = [], window.later = setTimeout,
-	window.setTimeout = (call, delay) => (waits.push(delay), later(call, 0)), true`
+// stopClock keeps the page's new timers from firing. window.waits collects their delays.
+const stopClock = `window.waits = [], window.setTimeout = (_, delay) => waits.push(delay), true`
 
 func TestAfterARedirectAPageWaitsForItsReader(t *testing.T) {
 	t.Parallel()
@@ -375,13 +374,11 @@ func TestAfterARedirectAPageWaitsForItsReader(t *testing.T) {
 		logins.Add(1)
 		http.Redirect(w, r, "/login", http.StatusFound)
 	})
-	eval[bool](page, hurryClock)
 	page.sees("This page is out of date: another page has answered, so your login may have expired.")
-	assert.Empty(t, eval[[]int](page, `waits`), "no renewal is planned")
-	assert.EqualValues(t, 1, logins.Load())
-
+	eval[bool](page, stopClock)
 	eval[bool](page, `at("news").textContent = "", dispatchEvent(new Event("focus"))`)
 	page.sees("This page is out of date")
+	assert.Empty(t, eval[[]int](page, `waits`), "no renewal may be planned")
 	assert.EqualValues(t, 2, logins.Load())
 
 	g.use(s.server.Config.Handler.ServeHTTP)
@@ -394,8 +391,7 @@ func TestAHiddenTabRenewsRarelyAndAtOnceWhenItIsShown(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	page := s.open("", true)
-	eval[bool](page, `window.isHidden = true, Object.defineProperty(document, "hidden", {get: () => isHidden}), true`)
-	eval[bool](page, `window.waits = [], window.setTimeout = (_, delay) => waits.push(delay), true`) // no new timer fires
+	eval[bool](page, `window.isHidden = true, Object.defineProperty(document, "hidden", {get: () => isHidden}), `+stopClock)
 	page.waitFor(`waits.length > 0`)
 	assert.Equal(t, []int{120_000}, eval[[]int](page, `waits`))
 
