@@ -4,6 +4,7 @@
 
 // If this page is the answer to a form, Reload and Back now get its address, and don't repeat the
 // action. Such a page does not defer its script, because the rest of the answer can be slow.
+// In WebKit this has no effect: see result.go.
 history.replaceState(null, "");
 
 const at = (id) => document.getElementById(id);

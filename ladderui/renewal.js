@@ -3,8 +3,8 @@
 
 const isRenewedWhole = () => !at("news").dataset.refresh.endsWith("?of=menu");
 
-// A login proxy answers with a redirect, and starts a new login each time. That replaces the cookie of
-// a login in another tab. So after a redirect the page waits until its reader returns to it.
+// A login proxy answers with a redirect, and starts a login each time. Each new login replaces the
+// cookie of one in another tab. So after a redirect the page waits until its reader returns to it.
 let wasRedirected = false;
 
 // fetchRenewal returns the fresh page, or the problem that has prevented a renewal.

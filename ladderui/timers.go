@@ -275,7 +275,7 @@ func parseDueTime(text, zoneName string, now time.Time) (due time.Time, err erro
 		return due, fmt.Errorf("%w; a delay such as 3h or 7d works, too", err)
 	}
 	if due.Before(now) {
-		return due, fmt.Errorf("%q is in the past: use 0s to send the message now", text)
+		return due, fmt.Errorf("%q is in the past: type now to send the message at once", text)
 	}
 	return due, nil
 }
