@@ -128,3 +128,18 @@ func TestASlowOverviewIsCompleteWithoutScripts(t *testing.T) {
 	assert.Equal(t, "tiles board ahead findings reasons news", eval[string](page, partsOfOverview))
 	assert.NotContains(t, page.text(), "Checking the ladder")
 }
+
+// Such a change would move the table before the script's guard can act.
+func TestTheEndOfASlowOverviewChangesNoLayoutByItself(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.await("", "Pause mailer")
+	s.holdInspections()
+	layouts := eval[[]string](s.openSlowOverview(true), `(() => {
+		const layout = () => at("board").offsetTop + " of " + at("main").offsetHeight;
+		const before = layout();
+		at("main").insertAdjacentHTML("beforeend", '<p id="news"></p>');
+		return [before, layout()];
+	})()`)
+	assert.Equal(t, layouts[0], layouts[1])
+}
