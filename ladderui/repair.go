@@ -26,7 +26,7 @@ func (h *handler) handleOverviewButton(r *request) (outcome, error) {
 		done, err = h.pause(ctx, r, queue)
 	case action == "resume":
 		err = h.auditedOperator(r, "").Resume(ctx, queue)
-		done = queue + " is resumed. Its consumers start within five seconds."
+		done = "is resumed. Its consumers start within five seconds."
 	case action == "realign":
 		done, err = h.realign(r)
 		return outcome{Text: done}, err // a part may be done despite an error
@@ -36,7 +36,7 @@ func (h *handler) handleOverviewButton(r *request) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
-	return outcome{Text: done}, nil
+	return outcome{Key: queue, Text: done}, nil
 }
 
 // pause pauses a queue for the duration that the user has entered, or else indefinitely.
@@ -51,13 +51,13 @@ func (h *handler) pause(ctx context.Context, r *request, queue string) (done str
 	// instead, because the queue's page displays the Note as the reason for the pause.
 	operator := h.Operator.With(h.newIntent(r, r.describeClient(), note))
 	if typed == "" || typed == "ever" {
-		return queue + " is paused." + then, operator.Pause(ctx, queue)
+		return "is paused." + then, operator.Pause(ctx, queue)
 	}
 	d, err := commandline.ParseDuration(typed)
 	if err != nil {
 		return "", fmt.Errorf("nothing was done: %w", err)
 	}
-	return queue + " is paused for " + commandline.InWords(d) + "." + then, operator.PauseFor(ctx, queue, d)
+	return "is paused for " + commandline.InWords(d) + "." + then, operator.PauseFor(ctx, queue, d)
 }
 
 func (h *handler) realign(r *request) (done string, err error) {

@@ -13,7 +13,7 @@ import (
 // address, a cookie can't be forged by a link, and can be deleted once it was shown.
 
 // An outcome tells the user what an action has done. The template formats backticks and times in
-// Text. Key names a timer or schedule, and is shown verbatim.
+// Text. Key names a queue, timer or schedule, and is shown verbatim.
 type outcome struct{ Key, Text string }
 
 // writeResult shows the result of a change at once, because the rest of the page may be slow or

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderui"
+	"github.com/rabbitladder/ladder/ops"
 )
 
 // A visitor keeps cookies as a browser does, but follows no redirect.
@@ -92,6 +93,16 @@ func TestAResultStaysOnItsPort(t *testing.T) {
 	assert.NotContains(t, production.load(""), "is resumed")
 	assert.Contains(t, staging.load(""), "is resumed")
 	assert.NotContains(t, staging.load(""), "is resumed")
+}
+
+func TestAResultShowsTheNameOfAQueueVerbatim(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	const name = "a `b` c"
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: name, Destinations: []string{"abc"}}))
+	v := s.newVisitor()
+	v.submit("", doing("pause "+url.QueryEscape(name)))
+	assert.Contains(t, v.load("explain"), name+" is paused.")
 }
 
 func TestOtherAnswersAreNoRedirects(t *testing.T) {
