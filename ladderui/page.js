@@ -9,8 +9,9 @@ history.replaceState(null, "");
 
 const at = (id) => document.getElementById(id);
 
+// whenParsed also calls start if the reader stops the load, which DOMContentLoaded does not report.
 function whenParsed(start) {
-  if (document.readyState === "loading") addEventListener("DOMContentLoaded", start);
+  if (document.readyState === "loading") document.addEventListener("readystatechange", start, { once: true });
   else start();
 }
 

@@ -143,3 +143,14 @@ func TestTheEndOfASlowOverviewChangesNoLayoutByItself(t *testing.T) {
 	})()`)
 	assert.Equal(t, layouts[0], layouts[1])
 }
+
+func TestASlowOverviewThatIsStoppedSaysSo(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.await("", "Pause mailer")
+	s.holdInspections()
+	page := s.openSlowOverview(true)
+	eval[bool](page, `stop(), true`)
+	page.sees("This page is out of date: only a part of it has arrived.", "Pause…")
+	assert.NotContains(t, page.text(), "Checking the ladder")
+}
