@@ -34,8 +34,8 @@ type caches struct {
 	timerCache cache[timerSummary]
 }
 
-// afterReading is called when a request has finished with a queue's messages. Counts that were taken
-// meanwhile miss the messages that the request held, or include those that it has moved.
+// afterReading is called when a request has finished with a queue's messages. Counts that were
+// taken meanwhile miss the messages that the request held, or include those that it has moved.
 func (c *caches) afterReading() { c.countsCache.invalidate() }
 
 // afterChange is called before a page shows the result of an action. The queue is the failed or

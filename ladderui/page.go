@@ -223,8 +223,8 @@ var pages = map[string]struct {
 	title string
 	// show returns the data for the page's template.
 	show func(*handler, *request) (any, error)
-	// redirect, if set, handles a POST that leads to another address. It returns that address, or ""
-	// to leave the request to act and show.
+	// redirect, if set, handles a POST that leads to another address. It returns that address, or
+	// "" to leave the request to act and show.
 	redirect func(*handler, *request) (template.URL, error)
 	// act, if set, performs the action of a POST. The answer is either a redirect to the same
 	// address, or the result and then the page.

@@ -31,8 +31,8 @@ type request struct {
 	brokerReport    *ops.Report                 // nil until the request has fetched one; the page header reuses it
 	writingProgress bool                        // true during writeProgress, which can run in the middle of a broker call or a scan
 
-	// sendAhead, if set, writes other parts of the page while the work of runWithProgress is slow. It
-	// reports whether it has written any, and stops waiting for them when the channel is closed.
+	// sendAhead, if set, writes other parts of the page while the work of runWithProgress is slow.
+	// It reports whether it has written any, and stops waiting for them when the channel is closed.
 	sendAhead func(workEnded <-chan struct{}) bool
 }
 

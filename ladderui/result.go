@@ -8,9 +8,9 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 )
 
-// This file shows the result of an action. A quick action answers with a redirect, because in WebKit
-// nothing else keeps Reload from repeating the action. The result then travels in a cookie. Unlike an
-// address, a cookie can't be forged by a link, and can be deleted once it was shown.
+// This file shows the result of an action. A quick action answers with a redirect, because in
+// WebKit nothing else keeps Reload from repeating the action. The result then travels in a cookie.
+// Unlike an address, a cookie can't be forged by a link, and can be deleted once it was shown.
 
 // An outcome tells the user what an action has done. The template formats backticks and times in
 // Text. Key names a queue, timer or schedule, and is shown verbatim.
@@ -65,9 +65,9 @@ func takeStoredResult(w http.ResponseWriter, r *request) (done outcome, found bo
 
 const resultCookiePrefix = "ladder-result"
 
-// resultCookieName includes the page's port, because browsers share cookies among ports. Staging and
-// production can be two ports of localhost. The referrer has the port that the browser sees, and is
-// the same before and after the redirect.
+// resultCookieName includes the page's port, because browsers share cookies among ports. Staging
+// and production can be two ports of localhost. The referrer has the port that the browser sees,
+// and is the same before and after the redirect.
 func resultCookieName(r *request) string {
 	referrer, err := url.Parse(r.Referer())
 	if err != nil || referrer.Port() == "" {

@@ -43,8 +43,8 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 	h.writeContent(r, name)
 }
 
-// handlePost runs the page's functions redirect and act. It returns the address to redirect to, or ""
-// if the page must follow.
+// handlePost runs the page's functions redirect and act. It returns the address to redirect to, or
+// "" if the page must follow.
 func (h *handler) handlePost(w http.ResponseWriter, r *request, name string) template.URL {
 	page := pages[name]
 	if page.redirect != nil {

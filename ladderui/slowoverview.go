@@ -46,7 +46,8 @@ func (h *handler) newOverviewWriter(r *request, waitForExtras func() extras) (w 
 	return w, stopCounting
 }
 
-// writeTop writes the overview down to its tiles, or only the problems if the tiles have gone ahead.
+// writeTop writes the overview down to its tiles, or only the problems if the tiles have gone
+// ahead.
 func (w *overviewWriter) writeTop(page overviewPage) {
 	if w.isSentAhead {
 		w.r.write("problems", page)
@@ -56,7 +57,8 @@ func (w *overviewWriter) writeTop(page overviewPage) {
 	w.board = page.dashboard
 }
 
-// sendBoardAhead reports whether it has written the board. It does so once, and only after the tiles.
+// sendBoardAhead reports whether it has written the board. It does so once, and only after the
+// tiles.
 func (w *overviewWriter) sendBoardAhead() bool {
 	if w.board == nil || w.isSentAhead {
 		return false
@@ -78,9 +80,9 @@ func (b earlyBoard) Environment() environment { return b.h.environment() }
 
 func (b earlyBoard) Links() []navLink { return b.h.navLinks(b.report, b.Board.extras) }
 
-// countsDelay is when a load asks for counts besides its inspection. The inspection of a near broker
-// has usually ended by then. The delay is shorter than progressDelay. Otherwise the page header would
-// ask first, and give up after headerTimeout.
+// countsDelay is when a load asks for counts besides its inspection. The inspection of a near
+// broker has usually ended by then. The delay is shorter than progressDelay. Otherwise the page
+// header would ask first, and give up after headerTimeout.
 const countsDelay = progressDelay / 2
 
 // startCounting asks for the counts after countsDelay, unless ctx ends first. The channel delivers
