@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/ops"
@@ -103,6 +104,16 @@ func TestAResultShowsTheNameOfAQueueVerbatim(t *testing.T) {
 	v := s.newVisitor()
 	v.submit("", doing("pause "+url.QueryEscape(name)))
 	assert.Contains(t, v.load("explain"), name+" is paused.")
+}
+
+func TestAReadOnlyUserGetsNoResultFromACookie(t *testing.T) {
+	t.Parallel()
+	s := &site{TB: t}
+	for _, isReadOnly := range []bool{false, true} {
+		s.serve(unreachable(t, ladder.Config{}), func(c *ladderui.Config) { c.ReadOnly = isReadOnly })
+		_, page := s.ask(http.MethodGet, "explain", nil, "Cookie", "ladder-result=text=made+up")
+		assert.Equal(t, !isReadOnly, strings.Contains(page, "made up"))
+	}
 }
 
 func TestOtherAnswersAreNoRedirects(t *testing.T) {

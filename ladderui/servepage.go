@@ -34,7 +34,7 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 			_, _ = out.Write(nil) // extends the write deadline
 			return
 		}
-	case !r.isRenewal:
+	case !r.isRenewal && r.mayChange: // a reader has no results, and must not empty the caches
 		if done, found := takeStoredResult(w, r); found {
 			h.afterChange("", pages[name].needsTimers) // another replica may have made the change
 			r.writeOutcome(done, nil)
