@@ -51,7 +51,7 @@ func (h *handler) showExplain(r *request) (any, error) {
 	}
 	// The first write also renders the page header, which briefly tries to fetch a missing
 	// r.brokerReport. Trigger that with an empty write.
-	r.write("done", outcome{})
+	r.write("done", actionResult{})
 	if r.brokerReport != nil {
 		e.Waiting = new(h.summarizeWaiting(r.brokerReport))
 	}

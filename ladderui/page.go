@@ -228,27 +228,40 @@ var pages = map[string]struct {
 	redirect func(*handler, *request) (template.URL, error)
 	// act, if set, performs the action of a POST. The answer is either a redirect to the same
 	// address, or the result and then the page.
-	act         func(*handler, *request) (outcome, error)
+	act         func(*handler, *request) (actionResult, error)
 	needsTimers bool
 	// progress, if set, is shown at once on a GET. The other pages show their own progress texts.
 	progress string
 }{
-	"":          {title: "Overview", show: (*handler).showOverview, act: (*handler).handleOverviewButton},
-	"queue":     {title: "Queue", show: (*handler).showQueue},
-	"retrying":  {title: "Retrying", show: (*handler).showRetrying},
-	"failed":    {title: "Failed", show: (*handler).showFailed},
-	"parked":    {title: "Parked", show: (*handler).showParked},
-	"history":   {title: "History", show: (*handler).showHistory},
-	"messages":  {title: "Messages", show: (*handler).showMessages, redirect: (*handler).redirectToConfirm, progress: readingQueue},
-	"confirm":   {title: "Replay or drop", show: (*handler).showConfirm, progress: readingQueue},
-	"message":   {title: "Message", show: (*handler).showMessage, progress: readingQueue},
-	"timers":    {title: "Timers", show: (*handler).showTimers, act: (*handler).changeTimer, needsTimers: true, progress: askingDatabase},
-	"prefix":    {title: "Cancel or move many timers", show: (*handler).showPrefix, redirect: (*handler).changeByPrefix, needsTimers: true, progress: askingDatabase},
-	"add":       {title: "Add timers", show: (*handler).showAddForm, redirect: (*handler).addTimers, needsTimers: true, progress: askingDatabase},
-	"schedules": {title: "Schedules", show: (*handler).showSchedules, redirect: (*handler).runNow, act: (*handler).changeSchedule, needsTimers: true, progress: askingDatabase},
-	"find":      {title: "Find", show: (*handler).showFind, progress: "Searching."},
-	"findings":  {title: "Findings", show: (*handler).showFindings},
-	"explain":   {title: "Delayed", show: (*handler).showExplain},
+	"":         {title: "Overview", show: (*handler).showOverview, act: (*handler).handleOverviewButton},
+	"queue":    {title: "Queue", show: (*handler).showQueue},
+	"retrying": {title: "Retrying", show: (*handler).showRetrying},
+	"failed":   {title: "Failed", show: (*handler).showFailed},
+	"parked":   {title: "Parked", show: (*handler).showParked},
+	"history":  {title: "History", show: (*handler).showHistory},
+	"messages": {title: "Messages", show: (*handler).showMessages, redirect: (*handler).redirectToConfirm, progress: readingQueue},
+	"confirm":  {title: "Replay or drop", show: (*handler).showConfirm, progress: readingQueue},
+	"message":  {title: "Message", show: (*handler).showMessage, progress: readingQueue},
+	"timers": {
+		title:       "Timers",
+		show:        (*handler).showTimers,
+		act:         (*handler).changeTimer,
+		needsTimers: true,
+		progress:    askingDatabase,
+	},
+	"prefix": {title: "Cancel or move many timers", show: (*handler).showPrefix, redirect: (*handler).changeByPrefix, needsTimers: true, progress: askingDatabase},
+	"add":    {title: "Add timers", show: (*handler).showAddForm, redirect: (*handler).addTimers, needsTimers: true, progress: askingDatabase},
+	"schedules": {
+		title:       "Schedules",
+		show:        (*handler).showSchedules,
+		redirect:    (*handler).runNow,
+		act:         (*handler).changeSchedule,
+		needsTimers: true,
+		progress:    askingDatabase,
+	},
+	"find":     {title: "Find", show: (*handler).showFind, progress: "Searching."},
+	"findings": {title: "Findings", show: (*handler).showFindings},
+	"explain":  {title: "Delayed", show: (*handler).showExplain},
 }
 
 func (h *handler) hasPage(name string) bool {

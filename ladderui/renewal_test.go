@@ -114,6 +114,21 @@ func (s *site) proxyAPI(before func(*http.Request)) {
 	s.serve(operator, nil)
 }
 
+// isForSurvey reports whether a request to the management API is one that a glance does not make.
+func isForSurvey(r *http.Request) bool { return strings.HasPrefix(r.URL.Path, "/api/feature-flags") }
+
+// countSurveys serves the page anew, and counts its surveys and inspections.
+func (s *site) countSurveys() *atomic.Int64 {
+	s.Helper()
+	surveys := new(atomic.Int64)
+	s.proxyAPI(func(r *http.Request) {
+		if isForSurvey(r) {
+			surveys.Add(1)
+		}
+	})
+	return surveys
+}
+
 func TestFaultOpenPagesFindAnOverdueTimer(t *testing.T) {
 	t.Parallel()
 	s, timers := newSite(t, nil), newTimerSite(t)
@@ -270,12 +285,7 @@ func TestTheOverviewBeginsWithWhatBroke(t *testing.T) {
 func TestOpenPagesShareOneSurvey(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
-	var surveys atomic.Int64
-	s.proxyAPI(func(r *http.Request) {
-		if strings.HasPrefix(r.URL.Path, "/api/feature-flags") {
-			surveys.Add(1)
-		}
-	})
+	surveys := s.countSurveys()
 	began := time.Now()
 	for range 20 {
 		s.await("waiting?of=overview", "No problems found")
@@ -288,12 +298,7 @@ func TestOpenPagesShareOneSurvey(t *testing.T) {
 func TestFailedAndParkedMessagesCauseNoSurvey(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
-	var surveys atomic.Int64
-	s.proxyAPI(func(r *http.Request) {
-		if strings.HasPrefix(r.URL.Path, "/api/feature-flags") {
-			surveys.Add(1)
-		}
-	})
+	surveys := s.countSurveys()
 	const findings = "waiting?of=findings"
 	began := time.Now()
 	s.await(findings, "No problems found")

@@ -14,7 +14,7 @@ import (
 
 // handleOverviewButton pauses or resumes a queue, or realigns the ladder. Realigning puts waiting
 // messages back on schedule, for example after a broker restart.
-func (h *handler) handleOverviewButton(r *request) (outcome, error) {
+func (h *handler) handleOverviewButton(r *request) (actionResult, error) {
 	ctx, cancel := r.detachedContext()
 	defer cancel()
 	action, escaped, _ := strings.Cut(r.PostForm.Get("do"), " ")
@@ -29,14 +29,14 @@ func (h *handler) handleOverviewButton(r *request) (outcome, error) {
 		done = "is resumed. Its consumers start within five seconds."
 	case action == "realign":
 		done, err = h.realign(r)
-		return outcome{Text: done}, err // a part may be done despite an error
+		return actionResult{Text: done}, err // a part may be done despite an error
 	default:
 		err = errUnknownAction(r)
 	}
 	if err != nil {
-		return outcome{}, err
+		return actionResult{}, err
 	}
-	return outcome{Key: queue, Text: done}, nil
+	return actionResult{Key: queue, Text: done}, nil
 }
 
 // pause pauses a queue for the duration that the user has entered, or else indefinitely.

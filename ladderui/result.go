@@ -12,15 +12,17 @@ import (
 // WebKit nothing else keeps Reload from repeating the action. The result then travels in a cookie.
 // Unlike an address, a cookie can't be forged by a link, and can be deleted once it was shown.
 
-// An outcome tells the user what an action has done. The template formats backticks and times in
-// Text. Key names a queue, timer or schedule, and is shown verbatim.
-type outcome struct{ Key, Text string }
+// An actionResult tells the user what an action has done. The template formats backticks and times
+// in Text. Key names a queue, timer or schedule, and is shown verbatim.
+type actionResult struct{ Key, Text string }
 
 // writeResult shows the result of a change at once, because the rest of the page may be slow or
 // fail.
-func (r *request) writeResult(done string, err error) { r.writeOutcome(outcome{Text: done}, err) }
+func (r *request) writeResult(done string, err error) {
+	r.writeActionResult(actionResult{Text: done}, err)
+}
 
-func (r *request) writeOutcome(done outcome, err error) {
+func (r *request) writeActionResult(done actionResult, err error) {
 	r.write("done", done)
 	if err != nil {
 		r.write("error", err)
@@ -33,7 +35,7 @@ func (r *request) writeOutcome(done outcome, err error) {
 func (r *request) wantsRedirect() bool { return r.PostForm.Has("redirect") }
 
 // storeResult sets the cookie from which the next load shows the result.
-func storeResult(w http.ResponseWriter, r *request, done outcome) {
+func storeResult(w http.ResponseWriter, r *request, done actionResult) {
 	// By default nginx refuses an answer whose headers exceed 4 KiB. Escaping can triple a text.
 	const maxKeyBytes, maxTextBytes, maxErrorBytes = 255, 400, 300
 	values := url.Values{}
@@ -47,20 +49,20 @@ func storeResult(w http.ResponseWriter, r *request, done outcome) {
 
 // takeStoredResult returns the result in the request's cookie, restores r.journalErr, and deletes
 // the cookie. It must run before the page's first part.
-func takeStoredResult(w http.ResponseWriter, r *request) (done outcome, found bool) {
+func takeStoredResult(w http.ResponseWriter, r *request) (done actionResult, found bool) {
 	cookie, err := r.Cookie(resultCookieName(r))
 	if err != nil { // some clients send a referrer only after a redirect
 		cookie, err = r.Cookie(resultCookiePrefix)
 	}
 	if err != nil {
-		return outcome{}, false
+		return actionResult{}, false
 	}
 	setResultCookie(w, r, cookie.Name, "")
 	values, _ := url.ParseQuery(cookie.Value) // a damaged cookie shows its intact values
 	if text := values.Get("unnoted"); text != "" {
 		r.journalErr.Store(new(errors.New(text)))
 	}
-	return outcome{Key: values.Get("key"), Text: values.Get("text")}, true
+	return actionResult{Key: values.Get("key"), Text: values.Get("text")}, true
 }
 
 const resultCookiePrefix = "ladder-result"

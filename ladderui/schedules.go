@@ -70,10 +70,10 @@ func (h *handler) listSchedules(ctx context.Context, page *schedulePage) (err er
 }
 
 // changeSchedule pauses, resumes or ends the schedule that a form names.
-func (h *handler) changeSchedule(r *request) (outcome, error) {
+func (h *handler) changeSchedule(r *request) (actionResult, error) {
 	key, err := url.QueryUnescape(r.PostForm.Get("key"))
 	if err != nil {
-		return outcome{}, err
+		return actionResult{}, err
 	}
 	var done string
 	var change func(context.Context, timer.DB, string, string) (bool, error)
@@ -92,14 +92,14 @@ func (h *handler) changeSchedule(r *request) (outcome, error) {
 		kind = actionEndSchedule
 		done = "is ended. A program that calls `Repeat` at its start creates it again."
 	default:
-		return outcome{}, errUnknownAction(r)
+		return actionResult{}, errUnknownAction(r)
 	}
 	destination := r.PostForm.Get("destination")
 	if found, err := change(r.Context(), h.Database, destination, key); err != nil || !found {
-		return outcome{}, cmp.Or(err, errNoSchedule)
+		return actionResult{}, cmp.Or(err, errNoSchedule)
 	}
 	h.auditedOperator(r, describeKeys(destination, key)).NoteAction(r.Context(), kind, 1)
-	return outcome{Key: key, Text: done}, nil
+	return actionResult{Key: key, Text: done}, nil
 }
 
 // runNow handles the button "Run now", which adds an extra run of a schedule. For other buttons it

@@ -37,7 +37,7 @@ func (h *handler) servePage(w http.ResponseWriter, r *request, name string) {
 	case !r.isRenewal && r.mayChange: // a reader has no results, and must not empty the caches
 		if done, found := takeStoredResult(w, r); found {
 			h.afterChange("", pages[name].needsTimers) // another replica may have made the change
-			r.writeOutcome(done, nil)
+			r.writeActionResult(done, nil)
 		}
 	}
 	h.writeContent(r, name)
@@ -65,7 +65,7 @@ func (h *handler) handlePost(w http.ResponseWriter, r *request, name string) tem
 	}
 	done, err := page.act(h, r)
 	if err != nil || r.hasBegunPage || !r.wantsRedirect() {
-		r.writeOutcome(done, err)
+		r.writeActionResult(done, err)
 		return ""
 	}
 	h.afterChange("", page.needsTimers)

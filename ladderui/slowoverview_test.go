@@ -3,7 +3,6 @@ package ladderui_test
 import (
 	"fmt"
 	"net/http"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -24,7 +23,7 @@ func (s *site) holdInspections() (release func()) {
 	s.Helper()
 	released := make(chan struct{})
 	s.proxyAPI(func(r *http.Request) {
-		if strings.HasPrefix(r.URL.Path, "/api/feature-flags") {
+		if isForSurvey(r) {
 			select {
 			case <-released:
 			case <-r.Context().Done():
@@ -70,7 +69,7 @@ func TestTheMenuOfASlowOverviewGetsTheCountsOfItsTable(t *testing.T) {
 	s.await("", "3 failed")
 	s.proxyAPI(func(r *http.Request) {
 		switch {
-		case strings.HasPrefix(r.URL.Path, "/api/feature-flags"):
+		case isForSurvey(r):
 			<-r.Context().Done()
 		case r.URL.Path == "/api/overview":
 			time.Sleep(2 * time.Second) // the page header does not wait so long

@@ -170,11 +170,11 @@ func (h *handler) addForecast(ctx context.Context, page *timerPage, now time.Tim
 }
 
 // changeTimer cancels, moves or resends the timer that the form names.
-func (h *handler) changeTimer(r *request) (outcome, error) {
+func (h *handler) changeTimer(r *request) (actionResult, error) {
 	destination := r.PostForm.Get("destination")
 	key, err := url.QueryUnescape(r.PostForm.Get("key"))
 	if err != nil {
-		return outcome{}, err
+		return actionResult{}, err
 	}
 	var done string
 	switch r.PostForm.Get("do") {
@@ -191,7 +191,7 @@ func (h *handler) changeTimer(r *request) (outcome, error) {
 	default:
 		err = errUnknownAction(r)
 	}
-	return outcome{Key: key, Text: done}, err
+	return actionResult{Key: key, Text: done}, err
 }
 
 const timerGoneText = "does not exist: it was sent or cancelled."
