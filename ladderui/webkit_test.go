@@ -16,8 +16,10 @@ import (
 )
 
 // The other tests use Chromium. This one repeats a few of their steps in the engine of Safari.
-func TestFaultLongInWebKit(t *testing.T) { //nolint:tparallel // one browser at a time
-	t.Parallel()
+//
+// The test is not parallel. WebKit's driver picks a free port before its browser listens on it, and
+// hangs if the server of another test takes that port meanwhile.
+func TestFaultLongInWebKit(t *testing.T) {
 	t.Run("reload", reloadRepeatsNoAction)
 	t.Run("search", func(t *testing.T) { searchShowsOnlyItsNewestProgress(t, true) })
 	t.Run("search without scripts", func(t *testing.T) { searchShowsOnlyItsNewestProgress(t, false) })
