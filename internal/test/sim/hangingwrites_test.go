@@ -334,8 +334,20 @@ func TestFleetWaitsForItsBindingsOnABusyBrokerThatLostThem(t *testing.T) {
 		}
 		fleet.Wait()
 		time.Sleep(5 * time.Minute)
-		s.assertArrived(programs * messages)
+		// The publishers leave this slow broker many times, and then repeat an unconfirmed message.
+		assert.Equal(s.t, programs*messages, s.countDistinctArrivals())
 	})
+}
+
+func (s *simulation) countDistinctArrivals() int {
+	synctest.Wait()
+	ids := map[string]bool{}
+	s.broker.update(func() {
+		for _, m := range s.broker.queues["inbox"].ready {
+			ids[m.header.messageID] = true
+		}
+	})
+	return len(ids)
 }
 
 func TestUnansweredRenewalEndsNoWorkingConnection(t *testing.T) {
