@@ -174,7 +174,7 @@ linters:
           allow: [github.com/rabbitladder/ladder/ops/internal/snapshot$, *policy, *reader, *topic, *broker, *root, *internal]
         beside-ops:
           list-mode: lax
-          files: ["${base-path}/{middleware,internal/text}/**", "!${base-path}/internal/text/sheet/**", "!$test"]
+          files: ["${base-path}/{ladderhttp,middleware,internal/text}/**", "!${base-path}/internal/text/sheet/**", "!$test"]
           deny: *upwards
           allow: [*root, *internal]
         laddertest:

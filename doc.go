@@ -72,6 +72,7 @@
 // [NServiceBusV2] and [Celery] return the ladders that NServiceBus and Celery use, so that Go
 // programs can share them.
 //
-// Package laddertest runs handlers without a broker, and package ops inspects and repairs a ladder.
-// The module timer has messages that can be cancelled.
+// Package ladderhttp calls an HTTP API from a handler, package laddertest runs handlers without a
+// broker, and package ops inspects and repairs a ladder. The module timer has messages that can be
+// cancelled.
 package ladder

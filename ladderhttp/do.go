@@ -1,0 +1,135 @@
+// Package ladderhttp sends HTTP requests from a [ladder.Handler]. Its errors tell the consumer
+// whether the server is unavailable or the message may be at fault.
+package ladderhttp
+
+import (
+	"cmp"
+	"errors"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/rabbitladder/ladder"
+)
+
+const (
+	defaultTimeout = 30 * time.Second
+	maxRedirects   = 10 // as in net/http
+
+	// minQuotaWait makes the consumer hold back at the first refusal. Without a wait, it would hold
+	// back at the fifth, and five messages would lose an attempt.
+	minQuotaWait = time.Second
+
+	// With these statuses, Cloudflare says that it can't reach the server behind it. Its 520 means
+	// that the server has sent a bad response, which one message can cause.
+	firstCloudflareOutage = 521
+	lastCloudflareOutage  = 530
+)
+
+// Do is like client.Do, but it returns a response only if the status is 2xx. Close that response's
+// body as usual. A nil client stands for one with a timeout of 30 seconds.
+//
+// A handler can return Do's error as it is:
+//
+//   - If there is no answer, the error is [ladder.Unavailable]. That includes a timeout, an unknown
+//     host, a bad certificate, and a request whose body fails while it is read.
+//   - For 408, 502, 503, 504, and 521 to 530, the error is Unavailable, or [ladder.UnavailableFor]
+//     if the response has a Retry-After.
+//   - For 429, and for 403 with a Retry-After, the error is UnavailableFor, and the wait is at
+//     least a second.
+//   - For any other status, the error is a plain one, so the message is retried while the others go
+//     on. That includes 500, which one bad message can cause. The error is also plain if net/http
+//     refuses to send the request, or if the client's CheckRedirect refuses a redirect.
+//
+// Do never returns [ladder.Permanent]. If a status is final for your API, find the [*StatusError]
+// with [errors.As], and decide yourself. A later version may classify a status differently.
+//
+// Retry-After can be a number of seconds, with or without a fraction, or a date on the server's
+// clock. A wait of more than twelve hours counts as twelve hours.
+//
+// Unless the client has a CheckRedirect, only GET and HEAD follow redirects, and any other redirect
+// is a StatusError. Otherwise the 200 of a login page would acknowledge the message.
+//
+// A handler's error is logged and stored, and URLs often contain secrets. The error's text
+// therefore has only the scheme and the host of a URL, and nothing of the response's body.
+// [errors.Is] still finds the cause.
+//
+// Create the request with the handler's context, so that a shutdown or HandlerTimeout can end it.
+// If your messages go to several servers, set ConsumerConfig.Key. Otherwise one server that is down
+// holds back the messages for all of them.
+func Do(client *http.Client, request *http.Request) (*http.Response, error) {
+	if request == nil {
+		return nil, errors.New("ladder: the HTTP request is nil")
+	}
+	if client == nil {
+		client = &http.Client{Timeout: defaultTimeout}
+	}
+	response, target, err := send(client, request)
+	redirectRefused := err != nil && response != nil // net/http has closed the body then
+	switch {
+	case redirectRefused, isInvalidLocation(err):
+		return nil, newRequestError("can't follow a redirect of", target, err)
+	case isInvalidRequest(err):
+		return nil, newRequestError("can't send the request to", target, err)
+	case err != nil:
+		return nil, ladder.Unavailable(newRequestError("no answer from", target, err))
+	case response.StatusCode/100 != 2:
+		return nil, classify(newStatusError(response, target))
+	}
+	return response, nil
+}
+
+// send is client.Do with our rule for redirects. It also returns the URL that it has tried last.
+func send(client *http.Client, request *http.Request) (*http.Response, *url.URL, error) {
+	check := client.CheckRedirect
+	if check == nil {
+		check = followOnlyGetAndHead
+	}
+	target := request.URL
+	copied := *client // other goroutines use the caller's client
+	copied.CheckRedirect = func(next *http.Request, via []*http.Request) error {
+		if err := check(next, via); err != nil {
+			return err
+		}
+		target = next.URL
+		return nil
+	}
+	response, err := copied.Do(request) //nolint:gosec // the caller chooses the URL
+	return response, target, err
+}
+
+func followOnlyGetAndHead(_ *http.Request, via []*http.Request) error {
+	method := cmp.Or(via[0].Method, http.MethodGet)
+	onlyReads := method == http.MethodGet || method == http.MethodHead
+	if onlyReads && len(via) < maxRedirects {
+		return nil
+	}
+	return http.ErrUseLastResponse
+}
+
+// classify marks the error as unavailable if the next message would get the same answer.
+func classify(err *StatusError) error {
+	wait := retryAfter(err.Header, time.Now())
+	switch {
+	case err.isQuota():
+		return ladder.UnavailableFor(err, max(wait, minQuotaWait))
+	case err.isOutage():
+		return ladder.UnavailableFor(err, wait)
+	}
+	return err
+}
+
+func (e *StatusError) isQuota() bool {
+	if e.StatusCode == http.StatusForbidden {
+		return e.Header.Get("Retry-After") != "" // even a time that we can't read asks us to wait
+	}
+	return e.StatusCode == http.StatusTooManyRequests
+}
+
+func (e *StatusError) isOutage() bool {
+	switch e.StatusCode {
+	case http.StatusRequestTimeout, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+		return true
+	}
+	return firstCloudflareOutage <= e.StatusCode && e.StatusCode <= lastCloudflareOutage
+}
