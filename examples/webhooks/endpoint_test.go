@@ -7,7 +7,6 @@ import (
 	"io"
 	"log"
 	"log/slog"
-	"math"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -49,7 +48,7 @@ func runShop(t *testing.T, f func(s *shop)) {
 		s := &shop{T: t, Broker: b, start: time.Now(), accepted: map[string]time.Duration{}}
 		s.urls = map[string]string{"shop": "https://user:secret@shop.invalid/secret?token=secret"}
 		lookup := func(_ context.Context, customer string) (string, error) { return s.urls[customer], s.lookupErr }
-		b.Consume(consumerConfig(&ladder.Connection{Logger: slog.New(slog.DiscardHandler)}), sender{lookup, s}.send)
+		b.Consume(consumerConfig(&ladder.Connection{Logger: slog.New(slog.DiscardHandler)}), sender{lookup, newClient(s)}.send)
 		f(s)
 	})
 }
@@ -113,7 +112,7 @@ func TestOutageOfThirtyMinutes(t *testing.T) {
 		"refused": func(*http.Request) (*http.Response, error) { return nil, errors.New("connection refused") },
 		"timeout": func(r *http.Request) (*http.Response, error) { <-r.Context().Done(); return nil, r.Context().Err() },
 	}
-	for _, status := range []int{408, 429, 502, 503, 504} {
+	for _, status := range []int{408, 429, 502, 503, 504, 521} {
 		downs[strconv.Itoa(status)] = func(*http.Request) (*http.Response, error) { return reply(status) }
 	}
 	for name, down := range downs {
@@ -188,17 +187,53 @@ func TestFailedLookupIsRetried(t *testing.T) {
 	})
 }
 
-func TestRejectionsAndRedirectsFailAtOnce(t *testing.T) {
-	for _, status := range []int{301, 302, 303, 307, 308, 400, 401, 404, 410, 422} {
+func TestGoneFailsAtOnce(t *testing.T) {
+	runShop(t, func(s *shop) {
+		s.answer = func(*http.Request) (*http.Response, error) { return reply(http.StatusGone) }
+		s.publish(1, 0)
+		s.Drain()
+		assert.Len(s, s.calls, 1)
+		require.Len(s, s.Failed(queue), 1)
+		assert.Equal(s, "ladder: https://shop.invalid answered 410 Gone", s.Failed(queue)[0].Failure.Reason)
+	})
+}
+
+func TestEventsOutlastABadDeployment(t *testing.T) {
+	const outage, events = 12 * time.Hour, 20
+	for _, status := range []int{302, 307, 400, 401, 404, 500} {
 		runShop(t, func(s *shop) {
-			s.answer = func(*http.Request) (*http.Response, error) { return reply(status, "60") }
-			s.publish(1, 0)
+			s.answer = func(*http.Request) (*http.Response, error) { return reply(status) }
+			s.publish(events, outage/events)
+			s.Advance(outage)
+			s.answer = nil
 			s.Drain()
-			assert.Len(s, s.calls, 1)
-			require.Len(s, s.Failed(queue), 1)
-			assert.Equal(s, fmt.Sprintf(`"shop" answered %d %s`, status, http.StatusText(status)), s.Failed(queue)[0].Failure.Reason)
+			assert.Len(s, s.accepted, events, status)
+			assert.LessOrEqual(s, s.now(), outage+150*time.Minute+time.Second, status)
 		})
 	}
+}
+
+func TestADayOfServerErrorsCostsFewRequests(t *testing.T) {
+	const events = 200
+	runShop(t, func(s *shop) {
+		s.answer = func(*http.Request) (*http.Response, error) { return reply(http.StatusInternalServerError) }
+		s.publish(events, 0)
+		s.Drain()
+		assert.InDelta(s, 17, float64(len(s.calls))/events, 0.5)
+	})
+}
+
+func TestRequestTimesOutBeforeItsHandler(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hanging := &shop{answer: func(r *http.Request) (*http.Response, error) {
+			<-r.Context().Done()
+			return nil, r.Context().Err()
+		}}
+		ctx, cancel := context.WithTimeout(t.Context(), consumerConfig(nil).HandlerTimeout)
+		defer cancel()
+		require.ErrorIs(t, sendTo(ctx, "https://shop.invalid", hanging), context.DeadlineExceeded)
+		assert.NoError(t, ctx.Err())
+	})
 }
 
 func TestServerErrorsHoldNoOtherEventBack(t *testing.T) {
@@ -260,7 +295,7 @@ func (b *endlessBody) Read(p []byte) (int, error) { b.read += len(p); return len
 func (b *endlessBody) Close() error               { b.closed = true; return nil }
 
 func TestEndlessResponse(t *testing.T) {
-	for status, read := range map[int]int{http.StatusOK: 64 << 10, http.StatusSwitchingProtocols: 0} {
+	for status, read := range map[int]int{http.StatusOK: 64 << 10, http.StatusGone: 4 << 10} {
 		runShop(t, func(s *shop) {
 			body := new(endlessBody)
 			s.answer = func(*http.Request) (*http.Response, error) {
@@ -273,46 +308,24 @@ func TestEndlessResponse(t *testing.T) {
 	}
 }
 
+func sendTo(ctx context.Context, url string, transport http.RoundTripper) error {
+	s := sender{func(context.Context, string) (string, error) { return url, nil }, newClient(transport)}
+	return s.send(ctx, &ladder.Delivery{Delivery: amqp.Delivery{MessageId: "1", Headers: amqp.Table{customerHeader: "shop"}}})
+}
+
 func TestErrorsKeepTheURLSecret(t *testing.T) {
-	sendTo := func(url string, transport http.RoundTripper) error {
-		s := sender{func(context.Context, string) (string, error) { return url, nil }, transport}
-		return s.send(t.Context(), &ladder.Delivery{Delivery: amqp.Delivery{MessageId: "1", Headers: amqp.Table{customerHeader: "shop"}}})
-	}
 	for _, bad := range []string{"secret", "ftp://127.0.0.1/secret", "https:///secret", "https://127.0.0.1/secret%"} {
-		require.EqualError(t, sendTo(bad, nil), `"shop" needs a valid http or https URL`, bad)
+		err := sendTo(t.Context(), bad, nil)
+		require.Error(t, err, bad)
+		_, unavailable := ladder.AsUnavailable(err)
+		assert.False(t, unavailable, bad)
+		assert.NotContains(t, err.Error(), "secret")
 	}
 
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	defer server.Close()
-	err := sendTo("http://user:secret@"+server.Listener.Addr().String()+"/secret?token=secret", server.Client().Transport)
+	err := sendTo(t.Context(), "http://user:secret@"+server.Listener.Addr().String()+"/secret?token=secret", server.Client().Transport)
 	_, unavailable := ladder.AsUnavailable(err)
 	require.True(t, unavailable, err)
 	assert.NotContains(t, err.Error(), "secret")
-}
-
-func TestRetryAfter(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // its clock starts at midnight on 2000-01-01
-		for value, want := range map[string]time.Duration{
-			"30":                               30 * time.Second,
-			"Sat, 01 Jan 2000 00:01:30 GMT":    90 * time.Second,
-			"Saturday, 01-Jan-00 00:01:30 GMT": 90 * time.Second,
-			"Sat Jan  1 00:01:30 2000":         90 * time.Second,
-
-			"9223372037":                    math.MaxUint32 * time.Second, // too many seconds for a Duration
-			"99999999999999999999":          math.MaxUint32 * time.Second,
-			"Fri, 31 Dec 9999 23:59:59 GMT": math.MaxInt64,
-
-			"":                              0,
-			"0":                             0,
-			"-5":                            0,
-			"-99999999999999999999":         0,
-			"1.5":                           0,
-			"30s":                           0,
-			"soon":                          0,
-			"2000-01-01T00:01:30Z":          0,
-			"Fri, 31 Dec 1999 23:59:59 GMT": 0,
-		} {
-			assert.Equal(t, want, retryAfter(value), "%q", value)
-		}
-	})
 }

@@ -31,6 +31,11 @@ import (
 // queue is the name of both the queue and its destination.
 const queue = "webhooks"
 
+const (
+	requestTimeout = 10 * time.Second
+	handlerTimeout = requestTimeout + 5*time.Second
+)
+
 func main() {
 	target := flag.String("url", "", "the `URL` of the sample customer \"steady\", instead of a built-in endpoint")
 	flag.Parse()
@@ -55,7 +60,7 @@ func run(ctx context.Context, broker string, app *demo) error {
 		return err
 	}
 	// If your customers choose the URLs, use a transport that refuses to dial internal addresses.
-	s := sender{lookup: app.lookup, transport: http.DefaultTransport}
+	s := sender{lookup: app.lookup, client: newClient(http.DefaultTransport)}
 	return ladder.Run(ctx, publisher, consumer.With(s.send), app.sampleEvents(publisher))
 }
 
@@ -76,10 +81,17 @@ func consumerConfig(rabbit *ladder.Connection) ladder.ConsumerConfig {
 		Queue:          queue,
 		Destinations:   []string{queue},
 		Key:            customerOf,
-		HandlerTimeout: 10 * time.Second,
+		HandlerTimeout: handlerTimeout,
 		// A customer can be gone for good, or fail on and off for hours. So limit an event's age, and
 		// not its attempts.
 		MaxAge: 24 * time.Hour,
-		Retry:  ladder.ExponentialBackoff{MaxAttempts: -1, Max: 5 * time.Minute},
+		// An endpoint that answers 500 all day gets about 17 requests for each event. The price of
+		// so few is that after its repair, the last event can arrive up to two and a half hours later.
+		Retry: ladder.ExponentialBackoff{
+			Initial:     5 * time.Second,
+			Multiplier:  3,
+			Max:         2*time.Hour + 30*time.Minute,
+			MaxAttempts: -1,
+		},
 	}
 }
