@@ -79,8 +79,8 @@ func TestDocumentsUseNamesOfTheCode(t *testing.T) {
 		}
 	}
 	goName := regexp.MustCompile("`(?:[a-z]+\\.)?([A-Z][a-z]\\w*(?:\\.[A-Z]\\w*)*)[`({]")
-	foreign := map[string]bool{ // of PostgreSQL, NServiceBus and watermill-amqp
-		"DateStyle": true, "TimeSent": true, "DelayInSeconds": true, "GenerateQueueNameTopicNameWithSuffix": true,
+	foreign := map[string]bool{ // of PostgreSQL, pgx, NServiceBus and watermill-amqp
+		"DateStyle": true, "PrepareConn": true, "TimeSent": true, "DelayInSeconds": true, "GenerateQueueNameTopicNameWithSuffix": true,
 	}
 	for name, document := range files(t, ".md") {
 		for _, found := range goName.FindAllStringSubmatch(document, -1) {
