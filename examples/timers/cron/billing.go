@@ -12,6 +12,13 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
+// startBilling schedules a run for the 15th of each month. Its key lacks the prefix "job:", so that
+// an old replica with another list of jobs cannot end the schedule.
+func startBilling(ctx context.Context, timers *timer.Timers, db timer.DB) error {
+	_, err := timers.Repeat(ctx, db, timer.Recurring{Destination: "bill", Key: "monthly", Cron: "0 0 15 * *"})
+	return err
+}
+
 // bill charges in advance for each day that begins in a run's span. The days are those of UTC, so
 // that they stay the same if Zone changes. charge must ignore a day that it has charged before.
 func bill(charge func(ctx context.Context, day time.Time) error) ladder.Handler {

@@ -41,8 +41,8 @@ func digest(_ context.Context, d *ladder.Delivery) error {
 // declare stores the program's own schedules, and ends those that were deleted from this list.
 func declare(ctx context.Context, timers *timer.Timers, db timer.DB) error {
 	synced, err := timers.SyncSchedules(ctx, db, "job:", []timer.Recurring{
-		{Destination: "bill", Key: "job:bill", Cron: "0 0 15 * *"},
 		{Destination: "digest", Key: "job:staff", Cron: "@daily", Body: []byte("the staff")},
+		{Destination: "digest", Key: "job:board", Cron: "@monthly", Body: []byte("the board")},
 	})
 	for _, ended := range synced.Ended {
 		log.Printf("ended the schedule %s of %s", ended.Key, ended.Destination)
@@ -76,6 +76,9 @@ func run(ctx context.Context, rabbitURL, databaseURL string) error {
 		return err
 	}
 	if err := declare(ctx, timers, pool); err != nil {
+		return err
+	}
+	if err := startBilling(ctx, timers, pool); err != nil {
 		return err
 	}
 	if err := subscribe(ctx, timers, pool, "customer-42"); err != nil {

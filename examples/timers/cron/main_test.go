@@ -33,7 +33,7 @@ func TestRun(t *testing.T) { //nolint:paralleltest // it redirects the log
 	_, err = pool.Exec(ctx, `UPDATE ladder.recurring SET next = '2021-01-04T07:30Z' WHERE key = 'customer-42'`) // a long outage
 	require.NoError(t, err)
 	logged.WaitFor(t, "digest for customer-42")
-	_, err = pool.Exec(ctx, `UPDATE ladder.recurring SET next = now() - interval '2 days' WHERE key = 'job:bill'`)
+	_, err = pool.Exec(ctx, `UPDATE ladder.recurring SET next = now() - interval '2 days' WHERE destination = 'bill'`)
 	require.NoError(t, err)
 	logged.WaitFor(t, "charged for")
 	stop()
@@ -59,4 +59,22 @@ func TestDeletedJobEnds(t *testing.T) { //nolint:paralleltest // it redirects th
 		require.Equal(t, []any{"job:staff", "job:staff", "customer-42"}, runs)
 	})
 	logged.WaitFor(t, "ended the schedule job:report of report")
+}
+
+func TestTheListLeavesBillingAlone(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) { //nolint:thelper // it is the test
+		timers := timertest.New(t, b, timer.Config{})
+		runs := map[any]int{}
+		b.Consume(ladder.ConsumerConfig{Queue: "all", Destinations: []string{"digest", "bill"}}, func(_ context.Context, d *ladder.Delivery) error {
+			runs[d.Headers["recurring-key"]]++
+			return nil
+		})
+		require.NoError(t, startBilling(t.Context(), timers, nil))
+		require.NoError(t, declare(t.Context(), timers, nil))
+		b.Advance(time.Until(time.Date(2000, time.February, 1, 12, 0, 0, 0, time.UTC)))
+		require.Equal(t, map[any]int{"job:staff": 31, "job:board": 1, "monthly": 1}, runs)
+	})
 }
