@@ -43,16 +43,25 @@ func bindRetries(ctx context.Context, l *ladder.Ladder, ch *amqp.Channel) error 
 var policy = ladder.FixedSteps{time.Second, time.Minute, time.Hour} // three retries
 
 func retry(ctx context.Context, publisher *ladder.Publisher, d *ladder.Delivery, cause error) error {
-	next := d.Publishing()     // its Headers are never nil
-	next.Priority = d.Priority // omit this on RabbitMQ 4.0 to 4.2, where the publisher refuses a priority
+	next := d.Publishing() // its Headers are never nil
+	next.Priority = d.Priority
 	failures, _ := d.Headers["billing-failures"].(int32)
 	if delay, again := policy.Next(int(failures)+1, cause); again {
 		next.Headers["billing-failures"] = failures + 1
-		return publisher.PublishDelayed(ctx, "billing.retry", delay, next)
+		return send(ctx, publisher, "billing.retry", delay, next)
 	}
 	delete(next.Headers, "billing-failures")
 	next.Headers["billing-error"] = cause.Error()
-	return publisher.Publish(ctx, "billing.give-up", next) // without a delay
+	return send(ctx, publisher, "billing.give-up", 0, next)
+}
+
+func send(ctx context.Context, publisher *ladder.Publisher, to string, delay time.Duration, msg amqp.Publishing) error {
+	err := publisher.PublishDelayed(ctx, to, delay, msg)
+	if errors.Is(err, ladder.ErrInvalidMessage) && msg.Priority > 0 {
+		msg.Priority = 0 // on RabbitMQ 4.0 to 4.2, the publisher refuses a priority
+		return publisher.PublishDelayed(ctx, to, delay, msg)
+	}
+	return err
 }
 
 // docs: end
@@ -125,4 +134,45 @@ func TestLoop(t *testing.T) { //nolint:paralleltest // it changes the policy
 	require.NoError(t, ch.Close())
 	assert.Empty(t, calls)
 	assert.Zero(t, fixture.MessageCount(t, url, "billing"))
+}
+
+// Another client can send a priority that the publisher refuses on RabbitMQ 4.0 to 4.2. The loop
+// must still retry such a message, and give up on it.
+func TestLoopPassesOnAMessageWithAPriority(t *testing.T) {
+	t.Parallel()
+	url, ctx := brokertest.VHost(t), fixture.Unhurried(t)
+	l := fixture.MustLadder(t, ladder.Config{Levels: 2})
+	publisher := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	ch := fixture.OpenChannel(t, url)
+	_, err := ch.QueueDeclare("billing", true, false, false, false, nil)
+	require.NoError(t, err)
+	require.NoError(t, bindRetries(ctx, l, ch))
+	messages, err := ch.Consume("billing", "", false, false, false, false, nil)
+	require.NoError(t, err)
+	dead, err := ch.Consume("billing.dead", "", true, false, false, false, nil)
+	require.NoError(t, err)
+
+	const priority = 7
+	want := uint8(priority)
+	if wire.PriorityDelaysExpiry(brokertest.For(t).Broker.Version()) {
+		want = 0
+	}
+	failOnce := func(failures int) {
+		message := amqp.Publishing{Priority: priority, Headers: amqp.Table{"billing-failures": failures}}
+		require.NoError(t, ch.PublishWithContext(ctx, "", "billing", false, false, message))
+		one := make(chan amqp.Delivery, 1)
+		one <- fixture.Receive(t, messages)
+		close(one)
+		require.NoError(t, consume(ctx, l, publisher, one, func(*ladder.Delivery) error { return fixture.ErrTest }))
+	}
+
+	failOnce(0)
+	retried := fixture.Receive(t, messages)
+	assert.Equal(t, want, retried.Priority)
+	assert.Equal(t, int32(1), retried.Headers["billing-failures"])
+
+	failOnce(len(policy))
+	last := fixture.Receive(t, dead)
+	assert.Equal(t, want, last.Priority)
+	assert.Equal(t, fixture.ErrTest.Error(), last.Headers["billing-error"])
 }
