@@ -68,7 +68,7 @@
 // # More
 //
 // A [Mux] has a handler for each destination. Programs with their own consuming loop use
-// [Ladder.Declare], [Ladder.Bind] and [Ladder.ParseDelivery], as docs/own-loop.md shows.
+// [Publisher.Ping], [Ladder.Bind] and [Ladder.ParseDelivery], as docs/own-loop.md shows.
 // [NServiceBusV2] and [Celery] return the ladders that NServiceBus and Celery use, so that Go
 // programs can share them.
 //

@@ -20,9 +20,9 @@ import (
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
 
-func bind(ctx context.Context, l *ladder.Ladder, ch *amqp.Channel) error {
+func bind(ctx context.Context, l *ladder.Ladder, publisher *ladder.Publisher, ch *amqp.Channel) error {
 	// docs: begin
-	if err := l.Declare(ctx, ch); err != nil {
+	if err := publisher.Ping(ctx); err != nil { // declares the ladder
 		return err
 	}
 	if err := l.Bind(ctx, ch, "billing", "invoice"); err != nil { // the queue, then the destination
@@ -94,13 +94,13 @@ func TestLoop(t *testing.T) { //nolint:paralleltest // it changes the policy
 	ch := fixture.OpenChannel(t, url)
 	_, err := ch.QueueDeclare("billing", true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
 	require.NoError(t, err)
-	require.NoError(t, bind(ctx, l, ch))
+	publisher := fixture.Connecting(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, bind(ctx, l, publisher, ch))
 	require.NoError(t, bindRetries(ctx, l, ch))
 	fixture.DeclareBound(t, ch, l, "audit", "invoice")
 
 	messages, err := ch.Consume("billing", "loop", false, false, false, false, nil)
 	require.NoError(t, err)
-	publisher := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	calls, ended := make(chan *ladder.Delivery, 10), make(chan error, 1)
 	go func() {
 		ended <- consume(ctx, l, publisher, messages, func(d *ladder.Delivery) error {
