@@ -261,7 +261,7 @@ func TestTopicPermissionsRefuseACopiedCC(t *testing.T) {
 func TestKeyWithADateLimitsTheDelay(t *testing.T) {
 	t.Parallel()
 	const key, day = "order.2024.10.1.paid", 24 * time.Hour
-	assert.Contains(t, read(t, "docs/plugin.md"), key)
+	assert.Contains(t, read(t, "docs/reference/exchanges.md"), key)
 	laddertest.Run(t, fixture.MustLadder(t, ladder.Config{}), func(t *testing.T, b *laddertest.Broker) {
 		t.Helper()
 		events := b.PublisherWith(ladder.PublisherConfig{Exchange: "events"})

@@ -22,19 +22,29 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// The code of docs/plugin.md, and the handler for x-delay in docs/reference/exchanges.md.
+// The code of docs/plugin.md, and the handler for x-delay in docs/reference/exchanges.md. The steps
+// need the command, so cmd/ladder/plugin_test.go follows them.
 
 func TestPluginBeforeAndAfter(t *testing.T) {
 	t.Parallel()
 	s := newEventsSite(t)
-	orders := s.subscribe(t, "events", "order.*", nil)
+	const queue = "orders"
+	_, err := s.ch.QueueDeclare(queue, true, false, false, false, nil)
+	require.NoError(t, err)
+	for _, exchange := range []string{s.exchange(t, "delayed", "topic"), "events"} {
+		require.NoError(t, s.ch.QueueBind(queue, "order.*", exchange, false, nil))
+	}
+	orders, err := s.ch.Consume(queue, "", true, false, false, false, nil)
+	require.NoError(t, err)
 	l, rabbit, ch, ctx, body := s.ladder, fixture.ConnectionTo(s.url), s.ch, testwait.Context(t), []byte("17")
 
-	// docs: begin
-	err := ch.PublishWithContext(ctx, "events", "order.expired", false, false,
-		amqp.Publishing{Headers: amqp.Table{"x-delay": 2000}, Body: body})
-	// docs: end
-	require.NoError(t, err)
+	require.NoError(t, func() error {
+		// docs: begin
+		err := ch.PublishWithContext(ctx, "delayed", "order.expired", false, false,
+			amqp.Publishing{Headers: amqp.Table{"x-delay": 2000}, Body: body})
+		// docs: end
+		return err
+	}())
 	before, start := fixture.Receive(t, orders), time.Now()
 
 	require.NoError(t, func() error {
@@ -51,6 +61,16 @@ func TestPluginBeforeAndAfter(t *testing.T) {
 	assert.GreaterOrEqual(t, time.Since(start), 2*time.Second, brokertest.LostOrEarly)
 	assert.Equal(t, before.RoutingKey, after.RoutingKey)
 	assert.Equal(t, before.Body, after.Body)
+}
+
+func TestShortDelayBecomesASecond(t *testing.T) {
+	t.Parallel()
+	l := fixture.MustLadder(t, ladder.Config{})
+	short, err := l.Route(100*time.Millisecond, "work")
+	require.NoError(t, err)
+	second, err := l.Route(time.Second, "work")
+	require.NoError(t, err)
+	assert.Equal(t, second.Key, short.Key)
 }
 
 func TestPolicyKeepsUnroutableMessages(t *testing.T) {
