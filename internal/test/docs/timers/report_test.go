@@ -25,7 +25,8 @@ func daily(report func(ctx context.Context, date string) error) ladder.Handler {
 		if !ok {
 			return ladder.Permanent(errors.New("the message is not a run"))
 		}
-		for day := from; day.Before(until); day = day.AddDate(0, 0, 1) {
+		end := until.Format(time.DateOnly) // compare dates, in case you change the hour
+		for day := from; day.Format(time.DateOnly) < end; day = day.AddDate(0, 0, 1) {
 			dayBefore := day.AddDate(0, 0, -1)
 			if err := report(ctx, dayBefore.Format(time.DateOnly)); err != nil {
 				return err
@@ -64,5 +65,27 @@ func TestEachPastDayIsReportedOnce(t *testing.T) {
 		time.Sleep(untilNoon(27)) // an outage
 		b.Advance(untilNoon(28))
 		assert.Equal(t, []string{"2000-03-23", "2000-03-24", "2000-03-25", "2000-03-26", "2000-03-27"}, dates)
+	})
+}
+
+// The last span under the old time ends at 7:00 on the next day, so it is longer than a day.
+func TestNoDayIsReportedEarlyAfterTheHourHasChanged(t *testing.T) {
+	t.Parallel()
+	inMemory(t, func(t *testing.T, b *laddertest.Broker, timers *timer.Timers) {
+		t.Helper()
+		var dates []string
+		config := ladder.ConsumerConfig{Queue: "reports", Destinations: []string{"report"}}
+		b.Consume(config, daily(func(_ context.Context, date string) error {
+			assert.Less(t, date, time.Now().UTC().Format(time.DateOnly))
+			dates = append(dates, date)
+			return nil
+		}))
+		for _, cron := range []string{"0 6 * * *", "0 7 * * *", "0 5 * * *"} {
+			_, err := timers.Repeat(t.Context(), nil, timer.Recurring{Destination: "report", Key: "sales", Cron: cron})
+			require.NoError(t, err)
+			b.Advance(2 * 24 * time.Hour)
+		}
+		want := []string{"1999-12-31", "2000-01-01", "2000-01-02", "2000-01-03", "2000-01-04", "2000-01-05"}
+		assert.Equal(t, want, dates)
 	})
 }
