@@ -57,8 +57,8 @@ type postResult struct{ accepted, failed, lostAttempts int }
 func postAll(t *testing.T, messages int, config ladder.ConsumerConfig, to api) (result postResult) {
 	t.Helper()
 	original := http.DefaultTransport
-	defer func() { http.DefaultTransport = original }() //nolint:reassign // postTo's client has no other
-	http.DefaultTransport = to                          //nolint:reassign // as above
+	defer func() { http.DefaultTransport = original }()
+	http.DefaultTransport = to
 	config.Connection = &ladder.Connection{Logger: slog.New(slog.DiscardHandler)}
 	config.Queue = "calls"
 	l, err := ladder.New(ladder.Config{})
@@ -112,6 +112,16 @@ func TestUnlimitedAttemptsOutlastEachQuota(t *testing.T) {
 		assert.Equal(t, 500, result.accepted, name)
 		assert.Zero(t, result.failed, name)
 	}
+}
+
+// A few messages that keep failing for an hour count as bad ones, unless the API has named a wait.
+func TestOnlyUnlimitedAttemptsKeepTheLastMessagesOfASilentQuota(t *testing.T) {
+	daily := func() api { return withQuota(100, 24*time.Hour, silent429) }
+	assert.Equal(t, 3, postAll(t, 103, ladder.ConsumerConfig{}, daily()).failed)
+
+	patient := postAll(t, 103, patientConfig(), daily())
+	assert.Equal(t, 103, patient.accepted)
+	assert.Zero(t, patient.failed)
 }
 
 func TestAPIThatRefusesEverythingFailsTheMessages(t *testing.T) {
