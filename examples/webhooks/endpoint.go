@@ -31,8 +31,6 @@ type sender struct {
 	client *http.Client
 }
 
-// newClient returns a client whose timeout is shorter than the handler's. That leaves the handler
-// time to record a request that has timed out, for example in your database.
 func newClient(transport http.RoundTripper) *http.Client {
 	return &http.Client{Transport: transport, Timeout: requestTimeout}
 }
@@ -61,8 +59,8 @@ func (s sender) send(ctx context.Context, d *ladder.Delivery) error {
 // requestFor returns the request for an event. An event can arrive twice, for example after a
 // timeout, and the endpoint recognizes that by the idempotency key.
 //
-// URLs often contain a secret, and a handler's error is logged and stored in the message. The errors
-// therefore don't have the URL.
+// URLs often contain a secret, and a handler's error is logged and stored in the message. The
+// errors therefore don't have the URL.
 func (s sender) requestFor(ctx context.Context, d *ladder.Delivery) (*http.Request, error) {
 	if d.MessageId == "" || strings.ContainsFunc(d.MessageId, unicode.IsControl) {
 		return nil, ladder.Permanent(errors.New("the MessageId is not usable as an idempotency key"))

@@ -31,6 +31,8 @@ import (
 // queue is the name of both the queue and its destination.
 const queue = "webhooks"
 
+// A request's timeout is shorter than the handler's. That leaves the handler time to record a
+// request that has timed out, for example in your database.
 const (
 	requestTimeout = 10 * time.Second
 	handlerTimeout = requestTimeout + 5*time.Second
@@ -85,8 +87,8 @@ func consumerConfig(rabbit *ladder.Connection) ladder.ConsumerConfig {
 		// A customer can be gone for good, or fail on and off for hours. So limit an event's age, and
 		// not its attempts.
 		MaxAge: 24 * time.Hour,
-		// An endpoint that answers 500 all day gets about 17 requests for each event. The price of
-		// so few is that after its repair, the last event can arrive up to two and a half hours later.
+		// An endpoint that answers 500 all day gets about 17 requests for each event. In return,
+		// the last event can arrive up to two and a half hours after the endpoint's repair.
 		Retry: ladder.ExponentialBackoff{
 			Initial:     5 * time.Second,
 			Multiplier:  3,
