@@ -134,11 +134,11 @@ func (h *pluginHost) awaitDrained(path string) {
 	h.t.Helper()
 	eventually(h.t, func() bool {
 		var exchange struct {
-			Delayed int `json:"messages_delayed"`
+			Delayed *int `json:"messages_delayed"`
 		}
 		require.NoError(h.t, json.Unmarshal([]byte(h.api(http.MethodGet, path)), &exchange))
 		if h.hasPlugin {
-			return exchange.Delayed == 0
+			return exchange.Delayed != nil && *exchange.Delayed == 0
 		}
 		// The stand-in's count falls before it has routed the message, so wait for the arrivals.
 		return h.orders.Different() == len(h.sent)
@@ -243,12 +243,14 @@ func TestLeaveThePluginWithATemporaryQueue(t *testing.T) {
 
 	// This is the forwarding queue of docs/reference/exchanges.md.
 	require.NoError(t, h.ch.ExchangeDeclare("events.temporary", "topic", true, false, false, false, nil))
-	h.subscribe("events.forward", "events", amqp.Table{
+	_, err = h.ch.QueueDeclare("events.forward", true, false, false, false, amqp.Table{
 		"x-queue-type":           "quorum",
 		"x-message-ttl":          0,
 		"x-dead-letter-exchange": "events.temporary",
 		"x-dead-letter-strategy": "at-most-once",
 	})
+	require.NoError(t, err)
+	require.NoError(t, h.ch.QueueBind("events.forward", "#", "events", false, nil))
 	require.NoError(t, h.ch.QueueBind("pod", "order.*", "events.temporary", false, nil))
 	require.NoError(t, h.ch.QueueUnbind("pod", "order.*", "events", nil))
 	require.False(t, h.connectAndCheck())
