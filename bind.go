@@ -19,8 +19,8 @@ import (
 // broker refuses a binding, it closes the channel, and the remaining bindings fail as well. Calling
 // Bind again changes nothing.
 //
-// Call [Ladder.Declare] first. Bind declares neither the ladder nor the queue, and fails with
-// NOT_FOUND if one is missing. docs/own-loop.md shows a whole consuming loop.
+// Call [Publisher.Ping] or [Ladder.Declare] first. Bind declares neither the ladder nor the queue,
+// and fails with NOT_FOUND if one is missing. docs/own-loop.md shows a whole consuming loop.
 //
 // If your loop sends a message into the ladder again, use a [Publisher]. Never publish the received
 // headers there on your own channel: before RabbitMQ 4, their x-death can block a level for all
