@@ -183,3 +183,33 @@ func TestMessageOutlastsOutageAndRateLimit(t *testing.T) {
 	require.NoError(t, s.ch.PublishWithContext(t.Context(), "", "invoices", false, false, amqp.Publishing{Body: []byte("17")}))
 	assert.Equal(t, "17", next(t, accepted))
 }
+
+// The policy allows one attempt, so the message would fail if the interrupted request counted.
+func TestShutdownDuringARequestUsesNoAttempt(t *testing.T) {
+	t.Parallel()
+	ctx, shutDown := context.WithCancel(t.Context())
+	defer shutDown()
+	api := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		shutDown()
+		<-r.Context().Done()
+	}))
+	t.Cleanup(api.Close)
+	s := newSite(t)
+	config := invoices(s.rabbit)
+	config.Retry = ladder.ExponentialBackoff{MaxAttempts: 1}
+	config.ShutdownTimeout = 2 * time.Second
+	consumer, err := ladder.NewConsumer(s.ladder, config)
+	require.NoError(t, err)
+	ended := make(chan error, 1)
+	go func() { ended <- consumer.Run(ctx, postTo(api.URL)) }()
+	next(t, consumer.Ready())
+	require.NoError(t, s.ch.PublishWithContext(t.Context(), "", "invoices", false, false, amqp.Publishing{}))
+	require.NoError(t, next(t, ended))
+
+	attempts := make(chan int, 10)
+	s.consume(t, config, func(_ context.Context, d *ladder.Delivery) error {
+		attempts <- d.Attempt
+		return nil
+	})
+	assert.Equal(t, 1, next(t, attempts))
+}
