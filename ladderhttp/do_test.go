@@ -272,7 +272,7 @@ func TestBadRedirectsHoldNothingBack(t *testing.T) {
 	for location, want := range map[string]string{
 		"/in?secret":            "answered 302 Found",
 		"secret%zz":             "can't follow a redirect of",
-		"ftp://host/secret":     `unsupported protocol scheme "ftp"`,
+		"ftp://host/secret":     "ftp://host: unsupported protocol scheme",
 		"http://[secret/secret": "failed to parse Location header",
 	} {
 		server, _ := redirecting(t, http.StatusFound, location)
@@ -331,7 +331,7 @@ func TestInvalidRequestIsAPlainError(t *testing.T) {
 		spoil  func(*http.Request)
 		want   string
 	}{
-		{http1, func(r *http.Request) { r.URL.Scheme = "ftp" }, `unsupported protocol scheme "ftp"`},
+		{http1, func(r *http.Request) { r.URL.Scheme = "ftp" }, "unsupported protocol scheme"},
 		{http1, func(r *http.Request) { r.URL = nil }, "a URL without a host: http: nil Request.URL"},
 		{http1, func(r *http.Request) { r.URL.Host = "" }, "no Host in request URL"},
 		{http1, func(r *http.Request) { r.RequestURI = "/secret" }, "RequestURI can't be set"},

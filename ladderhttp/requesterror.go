@@ -43,7 +43,7 @@ func origin(u *url.URL) string {
 var (
 	// quotation matches a quoted text. Its first group is set if net/http quotes a name from the
 	// request there, which the reader needs to find the mistake.
-	quotation = regexp.MustCompile(`(?s)((?:protocol scheme|field name|value for|invalid method) )?"(?:[^"\\]|\\.)*"?`)
+	quotation = regexp.MustCompile(`(?s)((?:field name|value for|invalid method) )?"(?:[^"\\]|\\.)*"?`)
 	// urlOrPath matches an unquoted URL or path, up to the next space or quotation mark.
 	urlOrPath = regexp.MustCompile(`\w+://[^\s"]*|\B/[^\s"]+`)
 	endOfURL  = regexp.MustCompile(`[\s"]`)

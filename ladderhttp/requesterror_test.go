@@ -20,6 +20,13 @@ func TestWrappedErrorLosesItsURLToo(t *testing.T) {
 	assert.EqualError(t, fromClient, `Post "https://api.invalid:8443": refused`)
 }
 
+// Without "https://", the user's name stands where the scheme should, and it can be an API key.
+func TestURLWithoutItsSchemeShowsNothing(t *testing.T) {
+	t.Parallel()
+	err := failureOf(t, nil, newPost(t, "secret:secret@api.invalid/secret"))
+	assert.EqualError(t, err, `ladder: can't send the request to a URL without a host: unsupported protocol scheme "…"`)
+}
+
 // A transport prints the request's URL, another URL and a response. Each has a secret behind the
 // fuzzed text, which must therefore not end a URL or a quotation too soon.
 func FuzzURLsAreRemoved(f *testing.F) {
