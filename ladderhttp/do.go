@@ -41,18 +41,21 @@ const (
 //     on. That includes 500, which one bad message can cause. The error is also plain if net/http
 //     refuses to send the request, or if the client's CheckRedirect refuses a redirect.
 //
-// Do never returns [ladder.Permanent]. If a status is final for your API, find the [*StatusError]
-// with [errors.As], and decide yourself. A later version may classify a status differently.
+// Do marks no error as [ladder.Permanent]. If a status is final for your API, find the
+// [*StatusError] with [errors.As], and decide yourself. A later version may classify a status
+// differently.
 //
-// Retry-After can be a number of seconds, with or without a fraction, or a date on the server's
-// clock. A wait of more than twelve hours counts as twelve hours.
+// Retry-After can be a number of seconds, with or without a fraction, or an HTTP date. Do compares
+// a date with the response's Date header if there is one, so the server's clock may be wrong. A
+// wait of more than twelve hours counts as twelve hours.
 //
 // Unless the client has a CheckRedirect, only GET and HEAD follow redirects, and any other redirect
 // is a StatusError. Otherwise the 200 of a login page would acknowledge the message.
 //
 // A handler's error is logged and stored, and URLs often contain secrets. The error's text
 // therefore has only the scheme and the host of a URL, and nothing of the response's body.
-// [errors.Is] still finds the cause.
+// [errors.Is] still finds the cause. The wrapped errors and the fields of a StatusError can have
+// whole URLs, so log only the text.
 //
 // Create the request with the handler's context, so that a shutdown or HandlerTimeout can end it.
 // If your messages go to several servers, set ConsumerConfig.Key. Otherwise one server that is down
