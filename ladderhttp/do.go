@@ -46,7 +46,7 @@ const (
 // differently.
 //
 // Retry-After can be a number of seconds, with or without a fraction, or an HTTP date. Do compares
-// a date with the response's Date header if there is one, so the server's clock may be wrong. A
+// a date with the response's Date header if there is one, so the two clocks need not agree. A
 // wait of more than twelve hours counts as twelve hours.
 //
 // Unless the client has a CheckRedirect, only GET and HEAD follow redirects, and any other redirect
