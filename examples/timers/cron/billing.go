@@ -13,7 +13,8 @@ import (
 )
 
 // startBilling schedules a run for the 15th of each month. Its key lacks the prefix "job:", so that
-// an old replica with another list of jobs cannot end the schedule.
+// an old replica with another list of jobs cannot end the schedule. An old replica that restarts
+// can still bring back its own Cron, so in production, call this function from a deployment step.
 func startBilling(ctx context.Context, timers *timer.Timers, db timer.DB) error {
 	_, err := timers.Repeat(ctx, db, timer.Recurring{Destination: "bill", Key: "monthly", Cron: "0 0 15 * *"})
 	return err
