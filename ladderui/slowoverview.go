@@ -68,8 +68,9 @@ func (w *overviewWriter) sendBoardAhead() bool {
 	return true
 }
 
-// An earlyBoard also has the parts of the menu, because the page header was often written before
-// the broker had answered.
+// An earlyBoard is the charts and the table of queues, when they are sent before the findings. It
+// also has the parts of the menu, because the page header was often written before the broker had
+// answered.
 type earlyBoard struct {
 	Board  *dashboard
 	h      *handler
