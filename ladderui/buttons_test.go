@@ -388,7 +388,7 @@ var (
 // buttonsInTemplates returns the source of each button.
 func buttonsInTemplates(t *testing.T) (sources []string) {
 	t.Helper()
-	names, err := filepath.Glob("*.html")
+	names, err := filepath.Glob("assets/*.html")
 	require.NoError(t, err)
 	for _, name := range names {
 		text, err := os.ReadFile(name)
