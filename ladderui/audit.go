@@ -7,6 +7,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/rabbitladder/ladder/internal/phrase"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
@@ -81,8 +82,8 @@ func (h *handler) describeMessage(r *request, q queue, k messageKey) string {
 // describe returns the selection in words. If a group of messages is selected, label is its name.
 func (s selection) describe(q queue, label string) string {
 	words := []string{"all messages"}
-	if s.ForKey != "" { // ops.Query finds an action by these words
-		words[0] += " with the key " + s.ForKey
+	if key := s.filter.Key; key != nil {
+		words[0] += " " + phrase.WithKey(*key)
 	}
 	add := func(given bool, label, text string) {
 		if given {

@@ -11,6 +11,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/phrase"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/version"
@@ -76,9 +77,10 @@ func restartNotes(l *ladder.Ladder, s *snapshot.Snapshot) []string {
 	if !s.Broker.MessageSurvivedRestart || isRestartRecent(s) {
 		return nil
 	}
-	return []string{commandline.Complete(fmt.Sprintf("%s: The broker started at %s, and older messages still wait. "+
+	text := fmt.Sprintf("The broker started at %s, and older messages still wait. "+
 		"They can be late by as long as it was down. If that matters, run `ladder realign`.",
-		BrokerRestarted, s.Broker.Started.Format(commandline.WithOffset)), l)}
+		s.Broker.Started.Format(commandline.WithOffset))
+	return []string{phrase.Note(BrokerRestarted, commandline.Complete(text, l))}
 }
 
 // checkTopicBindingFlag checks the feature flag that fixes a bug in how topic exchanges route empty
@@ -119,7 +121,7 @@ func (d *diagnosis) checkMembers() {
 	}
 	queues := slices.AppendSeq(d.snapshot.PrefixedQuorumQueues(d.ladder), maps.Keys(d.snapshot.Queue))
 	if few := d.snapshot.UnderReplicated(queues); len(few) > 0 {
-		d.add(Warning, FewMembers, "ladder "+d.ladder.String(),
+		d.add(Warning, FewMembers, phrase.Ladder(d.ladder.String()),
 			fmt.Sprintf("The cluster has %d nodes, but these queues have fewer than %d members: %s. The loss of one node can stop them, or lose their messages.",
 				d.snapshot.Broker.Nodes(), d.snapshot.WantedMembers(), broker.Abbreviate(few)),
 			d.snapshot.GrowAdvice(d.ladder, few))
@@ -156,7 +158,7 @@ func (d *diagnosis) checkRunning(object string, q management.Queue, effect strin
 func (d *diagnosis) checkUnresponsiveQueues() {
 	const remedy = "Look for nodes that are overloaded, frozen or cut off: `rabbitmq-diagnostics cluster_status`."
 	s := d.snapshot
-	object := "ladder " + d.ladder.String()
+	object := phrase.Ladder(d.ladder.String())
 	if s.Depths.Aborted {
 		d.add(Error, QueueNotRunning, object, "These queues do not answer: "+broker.Abbreviate(s.Depths.TimedOut)+". The remaining ones were not asked.", remedy)
 	} else if unexplained := slices.DeleteFunc(slices.Clone(s.Depths.TimedOut), s.IsUnavailable); len(unexplained) > 0 {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/phrase"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
@@ -84,7 +85,7 @@ func (d *diagnosis) checkDestinationQueue(name string) {
 		return // the queue was deleted during the inspection, or is already checked
 	}
 	d.checkedQueues[name] = true
-	object := "queue " + name
+	object := phrase.Queue(name)
 	if _, exposed := slices.BinarySearch(d.unisolatedQueues, name); !exposed {
 		effect := " While it is down, its messages wait in its entry queue."
 		if d.behindSharedEntry[name] {
@@ -219,7 +220,7 @@ func (d *diagnosis) checkStreams() {
 		if slices.Contains(subscribers, name) {
 			unroutable = "are dropped, as after a direct publish"
 		}
-		d.add(severity, DestinationStream, "queue "+name,
+		d.add(severity, DestinationStream, phrase.Queue(name),
 			"It is a stream. A message that a stream cannot hold, such as one with a decimal header, crashes the node's dead-letter workers. "+
 				"This library's Publisher prevents that, but other programs and early versions do not.",
 			"Bind a quorum queue instead, and "+d.unbindStreamRemedy(name)+". Messages without a queue "+unroutable+".")
@@ -263,7 +264,7 @@ func (d *diagnosis) checkSharedQueues() {
 			return strings.HasPrefix(other, d.ladder.Config().Name+".") // checkSiblings reports same-named ladders
 		})
 		if len(others) > 0 {
-			d.add(Warning, SharedQueue, "queue "+queue, "It is also bound in "+broker.Abbreviate(others)+". Its consumers get the messages of all these ladders.",
+			d.add(Warning, SharedQueue, phrase.Queue(queue), "It is also bound in "+broker.Abbreviate(others)+". Its consumers get the messages of all these ladders.",
 				"If these are separate environments, give each its own virtual host or its own queue names. Unbind the queue where it does not belong.")
 		}
 	}

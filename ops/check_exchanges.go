@@ -6,6 +6,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/phrase"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/version"
@@ -23,7 +24,7 @@ func (d *diagnosis) checkConnectedExchanges(required []string) {
 		d.checkExchangeObjects(exchange)
 	}
 	for _, exchange := range broker.MissingFrom(d.snapshot.Entries.Exchanges, required) {
-		d.add(Error, BindingMissing, "exchange "+exchange, "It is not connected to the ladder, so passive publishers cannot delay messages to it.", connectRemedy(exchange))
+		d.add(Error, BindingMissing, phrase.Exchange(exchange), "It is not connected to the ladder, so passive publishers cannot delay messages to it.", connectRemedy(exchange))
 	}
 }
 
@@ -40,17 +41,17 @@ func (d *diagnosis) checkExchangeObjects(exchange string) {
 	remedy := connectRemedy(exchange)
 	if _, exists := s.Exchange[exchange]; !exists {
 		remedy = "Stop its publishers and relays, which would connect it before its queues are bound, and declare exchange " + exchange + ". " + remedy + unused
-		d.add(Error, ExchangeMissing, "exchange "+exchange, "It does not exist. Delayed messages for it are parked when they are due.", remedy)
+		d.add(Error, ExchangeMissing, phrase.Exchange(exchange), "It does not exist. Delayed messages for it are parked when they are due.", remedy)
 	}
 	missing := "It does not exist. Messages for exchange " + exchange + " can be lost, stuck or parked."
 	for _, e := range t.Exchanges {
 		if _, exists := s.Exchange[e.Name]; !exists {
-			d.add(Error, ExchangeMissing, "exchange "+e.Name, missing, remedy)
+			d.add(Error, ExchangeMissing, phrase.Exchange(e.Name), missing, remedy)
 		}
 	}
 	for _, q := range t.Queues {
 		if _, exists := s.Queue[q.Name]; !exists {
-			d.add(Error, QueueMissing, "queue "+q.Name, missing, remedy)
+			d.add(Error, QueueMissing, phrase.Queue(q.Name), missing, remedy)
 		}
 	}
 	for _, want := range t.Bindings {
@@ -58,7 +59,7 @@ func (d *diagnosis) checkExchangeObjects(exchange string) {
 		switch _, hasSource := s.Exchange[want.Source]; {
 		case bound || !hasSource || !d.isTargetAvailable(want):
 		case want.Destination == exchange:
-			d.add(Error, BindingMissing, "exchange "+exchange,
+			d.add(Error, BindingMissing, phrase.Exchange(exchange),
 				"It is no longer bound to the ladder, probably because it was deleted and declared again. Delayed messages for it are parked when they are due.", remedy+unused)
 		default:
 			d.add(Error, BindingMissing, describeBinding(want), missing, remedy)
@@ -79,7 +80,7 @@ func (d *diagnosis) checkSubscribers() {
 	for _, name := range queues {
 		if !d.checkedQueues[name] {
 			d.checkedQueues[name] = true
-			d.checkRunning("queue "+name, s.Queue[name], " While it is down, it can block all delayed messages for its exchange.")
+			d.checkRunning(phrase.Queue(name), s.Queue[name], " While it is down, it can block all delayed messages for its exchange.")
 		}
 	}
 }
@@ -138,7 +139,7 @@ func (d *diagnosis) checkRouting(e management.Exchange) {
 			}
 		}
 	default:
-		d.add(Warning, ExchangeDifferent, "exchange "+e.Name,
+		d.add(Warning, ExchangeDifferent, phrase.Exchange(e.Name),
 			fmt.Sprintf("Its type is %s. Delayed messages carry a second routing key in the header CC, so it may send them to the wrong queues.", e.Type),
 			"Delay messages only to topic, direct, fanout and headers exchanges.")
 	}

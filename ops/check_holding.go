@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/phrase"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
@@ -13,7 +14,7 @@ import (
 // RabbitMQ 4.4, a message can wait in one holding queue instead of passing through the levels.
 func (d *diagnosis) checkHolding() {
 	for _, name := range d.snapshot.Holding.Queues {
-		object := "queue " + name
+		object := phrase.Queue(name)
 		if slices.Contains(d.snapshot.Holding.Blocked, name) {
 			d.add(Error, HoldingBlocked, object,
 				describeCount(d.snapshot.Depths.Ready[name])+" in the state ready, and none left during this inspection. The first one has not expired, and makes those behind it late.",
@@ -55,7 +56,7 @@ func (d *diagnosis) checkOrphanedHolding() {
 		if n := d.snapshot.HeldMessages(l); n > 0 {
 			content = describeCount(n)
 		}
-		d.add(Error, HoldingOrphaned, "ladder "+l.String(),
+		d.add(Error, HoldingOrphaned, phrase.Ladder(l.String()),
 			"It was removed except for its holding queues, probably by an older version of ladder. "+content+" that cannot be delivered.",
 			commandline.CompleteExplicitly("Run `ladder declare`, and `ladder bind` for each destination. Then run `ladder parking replay` for messages that were parked in the meantime.", l))
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/optional"
+	"github.com/rabbitladder/ladder/internal/phrase"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
@@ -20,7 +21,7 @@ func (d *diagnosis) checkPaused() {
 		about := describePause(pause, time.Now())
 		name := cmp.Or(q.Name, names.Target())
 		if name == "" {
-			d.add(Warning, QueuePaused, "exchange "+string(names.Paused()),
+			d.add(Warning, QueuePaused, phrase.Exchange(string(names.Paused())),
 				"It pauses a queue that does not exist. A new queue with that name would be paused, too."+about,
 				"Run `ladder resume` with the queue's name, or delete this exchange and "+string(names.PauseHint())+".")
 			continue
@@ -29,7 +30,7 @@ func (d *diagnosis) checkPaused() {
 		if q.Name != "" {
 			problem = "It is paused." + about + " " + describePausedQueue(q) + describeLimits(d.snapshot, q, "a pause", true)
 		}
-		d.add(Warning, QueuePaused, "queue "+name, problem, "To end the pause, run "+commandline.For("resume", name)+".")
+		d.add(Warning, QueuePaused, phrase.Queue(name), problem, "To end the pause, run "+commandline.For("resume", name)+".")
 	}
 }
 

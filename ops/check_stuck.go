@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/phrase"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/version"
@@ -20,7 +21,7 @@ func (d *diagnosis) checkOverdueMessages() {
 	config := d.ladder.Config()
 	for k := range config.Levels {
 		name := d.ladder.Level(k)
-		object := "queue " + name
+		object := phrase.Queue(name)
 		if n := d.snapshot.Unacknowledged(name); n > 0 && d.snapshot.DeadLetters.History[name].Last(snapshot.ShortWindow).Min.Unacknowledged > 0 {
 			d.add(Warning, LevelConsumed, object, describeCount(n)+" that a reader has taken. They do not become due until it puts them back.",
 				"Close the reader's connection, unless it is a running command of ladder. `rabbitmqctl list_channels vhost name messages_unacknowledged` shows it, among those of all virtual hosts.")
@@ -70,9 +71,9 @@ func (d *diagnosis) checkStuckEntries() {
 		default:
 			remedy = d.withStoppedQueueHint(remedy)
 		}
-		object := "queue " + cmp.Or(e.Target, e.Queue)
+		object := phrase.Queue(cmp.Or(e.Target, e.Queue))
 		if e.Exchange != "" {
-			object = "exchange " + e.Exchange
+			object = phrase.Exchange(e.Exchange)
 			problem, remedy = d.explainStuckExchange(names)
 		}
 		remedy += " " + d.restartWorkersRemedy(e.Queue)
@@ -105,7 +106,7 @@ func (d *diagnosis) checkDeadLetters() map[string]int64 {
 	d.unchecked = append(d.unchecked, unseen...)
 	for name, n := range s.DeadLetters.MaybeStuck {
 		if stuck[name] == 0 {
-			d.add(Warning, DeadLettersStuck, "queue "+name, describeCount(n)+" past their time, and their number did not fall during this inspection.",
+			d.add(Warning, DeadLettersStuck, phrase.Queue(name), describeCount(n)+" past their time, and their number did not fall during this inspection.",
 				"Inspect again: the broker may only be busy. If they stay, a destination's queue rejects them, has no majority or was deleted.")
 		}
 	}
@@ -129,7 +130,7 @@ func (d *diagnosis) checkDeadLetters() map[string]int64 {
 		if version.Before(s.Broker.Version, 4, 3, 0) {
 			problem += " Before RabbitMQ 4.3, one stuck message keeps the level's whole log on disk, which grows with each message that passes."
 		}
-		d.add(Error, DeadLettersStuck, "queue "+name, problem, remedy)
+		d.add(Error, DeadLettersStuck, phrase.Queue(name), problem, remedy)
 	}
 	return stuck
 }
@@ -154,7 +155,7 @@ func (d *diagnosis) classifyStuckCause(suspects []string) snapshot.Cause {
 func (d *diagnosis) escalateCauses(c snapshot.Cause, full []string) {
 	for i := range d.findings {
 		switch f := &d.findings[i]; {
-		case f.Code == DestinationRejects && slices.Contains(full, strings.TrimPrefix(f.Object, "queue ")):
+		case f.Code == DestinationRejects && slices.Contains(full, phrase.QueueName(f.Object)):
 			f.Severity = Error
 			f.Problem = "It is full, and messages are stuck. " + f.Problem
 		case c == snapshot.PossibleCause && len(d.snapshot.DeadLetters.NodesWithoutWorkers) == 0 && slices.Contains(stuckCauseCodes, f.Code):
