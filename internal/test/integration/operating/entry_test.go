@@ -23,9 +23,6 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// brief is a ladder in which all delays pass level 0 or 1.
-var brief = ladder.Config{Levels: 2, Unit: 100 * time.Millisecond}
-
 func TestFullQueueDelaysNoOthers(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)

@@ -28,13 +28,6 @@ func gentle(change ...func(*ladder.Config)) ladder.Config {
 	return c
 }
 
-// through returns an operator for the site that connects through a proxy which breaks connections.
-func (s *site) through(change ...func(*ops.Config)) (*ops.Operator, *brokertest.FaultProxy) {
-	s.Helper()
-	proxy, url := brokertest.Proxied(s, s.url)
-	return s.newOperator(append(change, func(c *ops.Config) { c.Connection = fixture.ConnectionTo(url) })...), proxy
-}
-
 // cutting breaks the proxy's connections repeatedly until the test ends.
 func cutting(t *testing.T, proxy *brokertest.FaultProxy) {
 	t.Helper()

@@ -77,3 +77,33 @@ func deletePolicy(operator bool) func(*site) {
 func prefixed(s *site, name string) string {
 	return strings.ReplaceAll(name, "PREFIX", s.ladder.String())
 }
+
+func bind(queue, exchange, key string) func(*site) {
+	return func(s *site) {
+		s.do(func(ch *amqp.Channel) error {
+			if _, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-queue-type": string(s.ladder.Config().QueueType)}); err != nil {
+				return err
+			}
+			return ch.QueueBind(queue, key, prefixed(s, exchange), false, nil)
+		})
+	}
+}
+
+func unbindParking(s *site) {
+	s.do(func(ch *amqp.Channel) error {
+		return ch.QueueUnbind(s.ladder.ParkingQueue(), "", s.ladder.UnroutableExchange(), nil)
+	})
+}
+
+func (s *site) putPolicy(name, pattern string, priority int, definition map[string]any) {
+	s.Helper()
+	require.NoError(s, s.broker.SetPolicy(testwait.Context(s), s.vhost, name,
+		brokertest.Policy{Pattern: pattern, ApplyTo: "all", Priority: priority, Definition: definition}))
+}
+
+// ruleQueues sets a policy for the queues with a prefix.
+func (s *site) ruleQueues(prefix string, operator bool, definition map[string]any) {
+	s.Helper()
+	require.NoError(s, s.broker.SetPolicy(testwait.Context(s), s.vhost, prefix,
+		brokertest.Policy{Pattern: "^" + prefix + "[^.]*$", ApplyTo: "queues", Operator: operator, Definition: definition}))
+}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -122,3 +124,31 @@ func isolate(ctx context.Context, o *ops.Operator, config ops.IsolateConfig, que
 }
 
 var checked, forced, undone = ops.IsolateConfig{}, ops.IsolateConfig{Force: true}, ops.IsolateConfig{Undo: true}
+
+// hashedQueue is too long to appear in the name of its entry.
+var hashedQueue = strings.Repeat("q", 65)
+
+// declareConsumers declares queues with their entries, and binds them to boundDestination.
+func (s *site) declareConsumers(queues ...string) {
+	s.Helper()
+	s.isolatingNew()
+	for _, queue := range queues {
+		require.NoError(s, s.operator.Declare(fixture.Unhurried(s), ops.ConsumerObjects{Queue: queue, Destinations: []string{boundDestination}}))
+	}
+}
+
+// declareOrders declares the isolated queue orders.
+func declareOrders(s *site) {
+	require.NoError(s, s.isolatingNew().operator.Declare(testwait.Context(s), ops.ConsumerObjects{Queue: "orders", Destinations: []string{"order"}}))
+}
+
+// nextPassEntry waits for first attempts that show where the destinations lead.
+func (s *site) nextPassEntry(got *fixture.Arrivals, want bool) {
+	s.Helper()
+	since := len(got.List())
+	s.until("messages take the new way", func() bool {
+		return slices.ContainsFunc(got.List()[since:], func(a fixture.Arrival) bool {
+			return a.Attempt == 1 && (a.Exchange == s.ladder.EntryQueue(a.From)) == want
+		})
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -46,3 +47,36 @@ func storyOf(j *ops.Journal, id string) (kinds []ops.NoteKind) {
 }
 
 func retriesIn(j *ops.Journal) []ops.Note { return slices.Collect(j.Retries(ops.Query{})) }
+
+// withJournal returns a configuration with a journal.
+func withJournal(config ladder.Config) ladder.Config {
+	config.Journal = true
+	return config
+}
+
+// journalFindings returns the code and the object of each finding.
+func (s *site) journalFindings(o *ops.Operator) (all []string) {
+	s.Helper()
+	r, err := o.Survey(fixture.Unhurried(s))
+	require.NoError(s, err)
+	for _, f := range r.Findings {
+		assert.Equal(s, ops.Warning, f.Severity, f)
+		all = append(all, string(f.Code)+" of "+f.Object)
+	}
+	return all
+}
+
+func (s *site) deleteJournalStream() {
+	s.Helper()
+	s.do(func(ch *amqp.Channel) error {
+		_, err := ch.QueueDelete(s.ladder.JournalStream(), false, false, false)
+		return err
+	})
+}
+
+func messagesIn(j *ops.Journal) (ids []string) {
+	for n := range j.History(ops.Query{}) {
+		ids = append(ids, n.MessageID)
+	}
+	return ids
+}

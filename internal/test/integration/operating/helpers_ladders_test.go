@@ -3,6 +3,7 @@ package operating_test
 import (
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/rabbitladder/ladder"
 )
@@ -28,3 +29,9 @@ func onForeignLadders(t *testing.T, test func(*testing.T, ladder.Config)) {
 	}
 	running.Wait()
 }
+
+// brief is a ladder in which all delays pass level 0 or 1.
+var brief = ladder.Config{Levels: 2, Unit: 100 * time.Millisecond}
+
+// oneLevel is a ladder in which a republished message returns to the end of its level.
+var oneLevel = ladder.Config{Levels: 1, Unit: time.Hour}

@@ -15,6 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/ops"
 )
 
 // A rewrite changes the management API's answer for a path, or refuses the request if the answer
@@ -66,4 +68,41 @@ func doctored(t *testing.T, broker *brokertest.Broker, r rewrite) (address strin
 	require.NoError(t, err)
 	through.User = target.User
 	return through.String(), on
+}
+
+// filtered returns the site with a management API whose requests pass a filter, or are refused.
+// The filter can send a request to another host.
+func (s *site) filtered(passes func(*http.Request) bool, change ...func(*ops.Config)) *site {
+	s.Helper()
+	api, err := url.Parse(s.broker.ManagementURL())
+	require.NoError(s, err)
+	target, transport := *api, &http.Transport{}
+	proxy := &httputil.ReverseProxy{Transport: transport, Rewrite: func(*httputil.ProxyRequest) {}}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.URL.Scheme, r.URL.Host = target.Scheme, target.Host
+		if passes(r) {
+			proxy.ServeHTTP(w, r)
+		} else {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	}))
+	s.Cleanup(transport.CloseIdleConnections)
+	s.Cleanup(server.Close)
+	api.Scheme, api.Host = "http", server.Listener.Addr().String()
+	return s.beside(s.ladder.Config(), append(change, func(c *ops.Config) { c.ManagementURL = api.String() })...)
+}
+
+// omitStatistics makes RabbitMQ answer as it does if it collects no statistics.
+func omitStatistics(r *http.Request) bool {
+	query := r.URL.Query()
+	query.Set("disable_stats", "true")
+	r.URL.RawQuery = query.Encode()
+	return true
+}
+
+// through returns an operator for the site that connects through a proxy which breaks connections.
+func (s *site) through(change ...func(*ops.Config)) (*ops.Operator, *brokertest.FaultProxy) {
+	s.Helper()
+	proxy, url := brokertest.Proxied(s, s.url)
+	return s.newOperator(append(change, func(c *ops.Config) { c.Connection = fixture.ConnectionTo(url) })...), proxy
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
@@ -264,4 +265,35 @@ func assertCanary(tb testing.TB, report *ops.CanaryReport) {
 	tb.Helper()
 	assert.Zero(tb, report.Early, brokertest.LostOrEarly+"%+v", report)
 	assert.True(tb, report.OK(), "%+v", report)
+}
+
+// newSmallSite returns a site that is quick to declare.
+func newSmallSite(t *testing.T, change ...func(*ops.Config)) *site {
+	t.Helper()
+	return newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 1, Unit: time.Second}, change...)
+}
+
+// deployedWithHolding returns a site with holding queues. Its ladder asks for them, but that of its
+// operator does not, because operations must handle the holding queues of other programs.
+func deployedWithHolding(t *testing.T, config ladder.Config) *site {
+	t.Helper()
+	s := newSite(t, brokertest.For(t).Broker, fixture.WithHolding(config))
+	brokertest.UseHolding(t, s.url)
+	require.NoError(t, s.operator.Declare(fixture.Unhurried(t)))
+	s.operator = s.beside(config).operator
+	return s
+}
+
+func (s *site) passiveHolder() *ladder.Publisher {
+	s.Helper()
+	return fixture.HoldingPublisher(s, s.ladder, ladder.PublisherConfig{Connection: fixture.Patient(s.url), Passive: true})
+}
+
+// withoutStandIn returns a site with holding queues in which ready messages stay ready.
+func withoutStandIn(t *testing.T) *site {
+	t.Helper()
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
+	brokertest.UseLevels(t, s.url)
+	s.do(func(ch *amqp.Channel) error { return s.ladder.DeclareHolding(fixture.Unhurried(t), ch) })
+	return s
 }

@@ -2,7 +2,6 @@ package operating_test
 
 import (
 	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -17,26 +16,6 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
-
-// withoutStandIn returns a site with holding queues in which ready messages stay ready.
-func withoutStandIn(t *testing.T) *site {
-	t.Helper()
-	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
-	brokertest.UseLevels(t, s.url)
-	s.do(func(ch *amqp.Channel) error { return s.ladder.DeclareHolding(fixture.Unhurried(t), ch) })
-	return s
-}
-
-// putReady puts a ready message into a holding queue. Its header says that it is due after dueIn.
-func (s *site) putReady(id string, dueIn, expiration time.Duration) {
-	s.Helper()
-	route, err := s.ladder.Route(0, boundDestination)
-	require.NoError(s, err)
-	s.publish(s.ladder.HoldingQueue(boundDestination), route.Key, amqp.Publishing{
-		MessageId: id, Expiration: strconv.FormatInt(expiration.Milliseconds(), 10),
-		Headers: amqp.Table{ladder.HeaderNotBefore: time.Now().Add(dueIn).UnixMilli()},
-	})
-}
 
 func TestRealignUnblocksAHoldingQueue(t *testing.T) {
 	t.Parallel()

@@ -42,11 +42,6 @@ func TestReportNamesTheQueueBehindAnEntry(t *testing.T) {
 	s.finds(ops.SharedQueue, "queue "+queue)
 }
 
-// declareOrders declares the isolated queue orders.
-func declareOrders(s *site) {
-	require.NoError(s, s.isolatingNew().operator.Declare(testwait.Context(s), ops.ConsumerObjects{Queue: "orders", Destinations: []string{"order"}}))
-}
-
 func TestFindingsOfEntries(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())

@@ -28,20 +28,6 @@ func siteWithFedExchanges(t *testing.T, exchanges ...string) *site {
 	return s
 }
 
-// feedExchange declares a topic exchange, connects it, and sends it n messages through the ladder.
-// It closes the publisher, which would otherwise repair the objects.
-func (s *site) feedExchange(t *testing.T, exchange string, n int) {
-	t.Helper()
-	s.do(func(ch *amqp.Channel) error {
-		return ch.ExchangeDeclare(exchange, "topic", true, false, false, false, nil)
-	})
-	p := fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.Patient(s.url), Exchange: exchange})
-	for range n {
-		require.NoError(t, p.PublishDelayed(fixture.Unhurried(t), "order", 0, amqp.Publishing{}))
-	}
-	fixture.ClosePublisher(t, p)
-}
-
 func TestInspectedExchangeIsHealthy(t *testing.T) {
 	t.Parallel()
 	s, ctx := siteWithFedExchanges(t, "x.failed", "x.parking"), fixture.Unhurried(t)

@@ -26,17 +26,6 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// nextPassEntry waits for first attempts that show where the destinations lead.
-func (s *site) nextPassEntry(got *fixture.Arrivals, want bool) {
-	s.Helper()
-	since := len(got.List())
-	s.until("messages take the new way", func() bool {
-		return slices.ContainsFunc(got.List()[since:], func(a fixture.Arrival) bool {
-			return a.Attempt == 1 && (a.Exchange == s.ladder.EntryQueue(a.From)) == want
-		})
-	})
-}
-
 // The destination has a second queue, so nothing would park a message that misses the first.
 func TestIsolateNeitherLosesNorDoubles(t *testing.T) {
 	t.Parallel()

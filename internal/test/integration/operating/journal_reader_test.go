@@ -37,21 +37,6 @@ func (s *site) writeNotes(writer string, batches, padding int) {
 	})
 }
 
-func (s *site) deleteJournalStream() {
-	s.Helper()
-	s.do(func(ch *amqp.Channel) error {
-		_, err := ch.QueueDelete(s.ladder.JournalStream(), false, false, false)
-		return err
-	})
-}
-
-func messagesIn(j *ops.Journal) (ids []string) {
-	for n := range j.History(ops.Query{}) {
-		ids = append(ids, n.MessageID)
-	}
-	return ids
-}
-
 func TestJournalReaderFollowsItsStream(t *testing.T) {
 	t.Parallel()
 	s, ctx := newSite(t, brokertest.For(t).Broker, journalled, withoutAPI), fixture.Unhurried(t)

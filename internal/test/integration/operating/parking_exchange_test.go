@@ -22,25 +22,6 @@ func (s *site) parkSales() {
 	s.requireSalesParked()
 }
 
-func (s *site) requireSalesParked() {
-	s.Helper()
-	fixture.WaitForCount(s, s.url, s.ladder.ParkingQueue(), len(salesKeys))
-	list, err := s.operator.ListParked(fixture.Unhurried(s), 10)
-	require.NoError(s, err)
-	require.Len(s, list, len(salesKeys))
-	for _, p := range list {
-		require.Equal(s, []string{"ladder-exchange~sales~events", salesExchange, p.MessageID}, []string{p.Destination, p.ToExchange, "key=" + p.Key})
-	}
-}
-
-func (s *site) replaySales(o *ops.Operator, choose func(ops.Parked) string) ops.Result {
-	s.Helper()
-	fixture.WaitForCount(s, s.url, s.ladder.ParkingQueue(), len(salesKeys))
-	result, err := o.ReplayParked(fixture.Unhurried(s), choose, nil)
-	require.NoError(s, err)
-	return result
-}
-
 func TestParkedForADeletedExchange(t *testing.T) {
 	t.Parallel()
 	s := newSalesSite(t, 2)

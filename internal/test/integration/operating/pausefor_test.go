@@ -20,16 +20,6 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// reported returns what a glance says about a queue.
-func (s *site) reported(queue string) ops.ConsumerQueue {
-	s.Helper()
-	report, err := s.operator.Glance(testwait.Context(s))
-	require.NoError(s, err)
-	i := slices.IndexFunc(report.Queues, func(q ops.ConsumerQueue) bool { return q.Queue == queue })
-	require.GreaterOrEqual(s, i, 0)
-	return report.Queues[i]
-}
-
 // waitForPauseObjects waits until the given exchanges and queues are all that is left of pauses. The
 // broker can still list a pause's lock, an exclusive queue, after its connection has closed.
 func (s *site) waitForPauseObjects(want ...string) {

@@ -1,7 +1,6 @@
 package operating_test
 
 import (
-	"context"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -20,18 +19,6 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
-
-// arrivals collects messages with a consumer that survives lost connections.
-func (s *site) arrivals(t *testing.T) *fixture.Arrivals {
-	t.Helper()
-	c := &fixture.Arrivals{}
-	fixture.Start(t, s.ladder, ladder.ConsumerConfig{Connection: fixture.Impatient(nil, s.url), Queue: boundQueue, Concurrency: 1, Prefetch: 100},
-		func(_ context.Context, d *ladder.Delivery) error {
-			c.Add(d, boundQueue)
-			return nil
-		})
-	return c
-}
 
 // Publishers and consumers continue while messages are published again.
 func TestRealign(t *testing.T) {

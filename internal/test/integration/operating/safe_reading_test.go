@@ -23,20 +23,6 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-// oneLevel is a ladder in which a republished message returns to the end of its level.
-var oneLevel = ladder.Config{Levels: 1, Unit: time.Hour}
-
-// putNumbered puts n messages into a ladder with oneLevel. Their IDs count from 0.
-func (s *site) putNumbered(n int, hasDueTime func(i int) bool) {
-	due := amqp.Table{ladder.HeaderNotBefore: time.Now().Add(30 * time.Minute).UnixMilli()}
-	s.putThrough(s.ladder.Level(0), "1."+boundDestination, n, func(i int) amqp.Publishing {
-		if hasDueTime(i) {
-			return amqp.Publishing{MessageId: strconv.Itoa(i), Headers: due}
-		}
-		return amqp.Publishing{MessageId: strconv.Itoa(i)}
-	})
-}
-
 func (s *site) takeNumbers(n int) (numbers []int) {
 	s.waitForDepth(s.ladder.Level(0), n)
 	for _, d := range s.take(s.ladder.Level(0)) {
@@ -198,17 +184,6 @@ func TestRealignAllowsForTheClockAndAddsNoSlack(t *testing.T) {
 	require.NoError(t, err)
 	assert.WithinRange(t, sent.Add(time.Duration(units)*unit), due.Add(ahead), due.Add(time.Minute), brokertest.LostOrEarly)
 	assert.Equal(t, amqp.Table{ladder.HeaderNotBefore: due.UnixMilli()}, d.Headers)
-}
-
-// putFromAnotherUser puts a message with a UserId into a ladder with oneLevel, and returns an
-// operator who may not publish with that UserId.
-func (s *site) putFromAnotherUser() *ops.Operator {
-	uri, err := amqp.ParseURI(s.url)
-	require.NoError(s, err)
-	s.publish(s.ladder.Level(0), "1."+boundDestination, amqp.Publishing{
-		UserId: uri.Username, Headers: amqp.Table{ladder.HeaderNotBefore: time.Now().Add(30 * time.Minute).UnixMilli()},
-	})
-	return s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(s.user(ops.OperatorPermissions(s.ladder))) })
 }
 
 func TestRealignReportsADroppedUserID(t *testing.T) {

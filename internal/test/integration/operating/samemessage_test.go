@@ -23,75 +23,12 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
-// newShop returns a site with a quick ladder, and the topic exchange "shop" that leads to the queue
-// "billing".
-func newShop(t *testing.T, arguments amqp.Table) *site {
-	t.Helper()
-	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 4, Unit: 10 * time.Millisecond})
-	s.routeTo("shop", "topic", "#", "billing", arguments)
-	return s
-}
-
-// routeTo declares an exchange and a queue, and binds them.
-func (s *site) routeTo(exchange, kind, key, queue string, arguments amqp.Table) {
-	s.Helper()
-	fixture.Declaring(s, s.url, func(ch *amqp.Channel) error {
-		if err := ch.ExchangeDeclare(exchange, kind, true, false, false, false, nil); err != nil {
-			return err
-		}
-		if _, err := ch.QueueDeclare(queue, true, false, false, false, arguments); err != nil {
-			return err
-		}
-		return ch.QueueBind(queue, key, exchange, false, nil)
-	})
-}
-
-// as returns the URL of a new user who may do everything in the site's virtual host.
-func (s *site) as(name, tags string) (user, url string) {
-	s.Helper()
-	user = name + "-" + s.vhost
-	require.NoError(s, s.broker.AddTaggedUser(testwait.Context(s), user, "secret of "+name, tags, s.vhost, ".*", ".*", ".*"))
-	s.Cleanup(func() { assert.NoError(s, s.broker.DeleteUser(context.Background(), user)) })
-	return user, s.broker.UserURL(user, "secret of "+name, s.vhost)
-}
-
 // login returns the user of the site's connection.
 func (s *site) login() string {
 	s.Helper()
 	uri, err := amqp.ParseURI(s.url)
 	require.NoError(s, err)
 	return uri.Username
-}
-
-// failing starts a consumer that fails each message twice, and returns its deliveries.
-func (s *site) failing(t *testing.T, queue string, connection *ladder.Connection) (seen <-chan *ladder.Delivery, stop func() error) {
-	t.Helper()
-	deliveries := make(chan *ladder.Delivery, 1000)
-	config := ladder.ConsumerConfig{Connection: connection, Queue: queue, Retry: ladder.FixedSteps{50 * time.Millisecond}}
-	return deliveries, fixture.Start(t, s.ladder, config, func(_ context.Context, d *ladder.Delivery) error {
-		deliveries <- d
-		return fixture.ErrTest
-	})
-}
-
-// next waits for the next message of a queue, and leaves it unsettled.
-func (s *site) next(ch *amqp.Channel, queue string) (d amqp.Delivery) {
-	s.Helper()
-	require.True(s, testwait.Poll(testwait.Limit, func() (found bool) {
-		var err error
-		d, found, err = ch.Get(queue, false)
-		require.NoError(s, err)
-		return found
-	}), brokertest.LostOrEarly+"nothing came into queue %s", queue)
-	return d
-}
-
-func (s *site) replayBilling(n int) {
-	s.Helper()
-	fixture.WaitForCount(s, s.url, "billing.failed", n)
-	result, err := s.operator.ReplayFailed(testwait.Context(s), "billing", nil)
-	require.NoError(s, err)
-	require.Equal(s, n, result.Done, "%v", result.Errors)
 }
 
 // unchanging returns what docs/reference/consumers.md promises to be the same at every attempt.

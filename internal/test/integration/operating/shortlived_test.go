@@ -19,10 +19,6 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-func shortLived() amqp.Table {
-	return amqp.Table{"x-queue-type": "classic", "x-expires": int64(600_000)}
-}
-
 func (s *site) notes() string {
 	s.Helper()
 	return strings.Join(s.inspect().Notes, "\n")
