@@ -17,18 +17,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
-	"github.com/rabbitladder/ladder/ops"
 )
-
-// actionsOf returns the actions that a command has listed as JSON, each as a line.
-func actionsOf(t *testing.T, r ran) (lines []string) {
-	t.Helper()
-	for _, a := range decoded[ops.Action](t, r) {
-		assert.False(t, a.Unfinished, a)
-		lines = append(lines, fmt.Sprintf("%s|%s|%s|%d|%s|%s", a.By, a.Kind, a.Queue, a.Count, a.Filter, a.Note))
-	}
-	return lines
-}
 
 func TestActionsOnMessagesAreNoted(t *testing.T) {
 	t.Parallel()

@@ -6,13 +6,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,62 +20,15 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/ops"
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// secret is in each piece of a password. It is a number, so that a parser can take it for a port.
-const secret = "31337"
-
-// mangled returns about n URLs with the mistakes that people make. They are the same in each run.
-func mangled(scheme string, n int) (all []string) {
-	random := rand.New(rand.NewPCG(1, 2))
-	pick := func(of ...string) string { return of[random.IntN(len(of))] }
-	mostly := func(usual string, others ...string) string { return pick(usual, usual, usual, pick(others...)) }
-	one := func() string {
-		password := []string{mostly(secret, "", "x"+secret)}
-		for range random.IntN(4) {
-			password = append(password, pick("@", "/", pick("?", "#", "%", ":"), pick(",", ";", "=", "&", " ", "\n", `"`, "'", `\`, "[", "?a=")), mostly("x"+secret, secret, ""))
-		}
-		url := mostly(scheme+"://", "", "//", scheme+":", scheme+":/", scheme+":///", scheme+"//", "jdbc:"+scheme+"://", strings.ToUpper(scheme)+"://") +
-			mostly("user", "", "me@corp") + ":" + strings.Join(password, "") + "@127.0.0.1" + pick("", ":1") + pick("", "/", "/shop", "/shop?connect_timeout=5")
-		settings := pick("host=127.0.0.1", "user=me", "dbname=shop", "user=", scheme+"://127.0.0.1", scheme+"://127.0.0.1/shop") +
-			pick(" ", ";", ",", "&", "?") + pick("password=", "Password=", "pwd=") + secret
-		return mostly(url, url, settings, "dbname="+strings.Join(strings.Fields(url), ""))
-	}
-	all = []string{scheme + `://user:a@b\` + secret + "@127.0.0.1", scheme + "://me@corp:1/" + secret + "@127.0.0.1"} // rarely drawn
-	for range n {
-		quote := mostly("", "", "", `"`, "'", " ", "\n")
-		all = append(all, quote+one()+pick("", pick(",", ";", " ", ", ", "|", "\n", "+", "")+one())+quote)
-	}
-	return all
-}
-
-// noDial replaces the network. Its error names the address, as that of a real dial does.
-func noDial(_ context.Context, _, address string) (net.Conn, error) {
-	return nil, &net.DNSError{Name: address, Err: "no such host"}
-}
-
-func offline(c *ladder.Connection) *ladder.Connection {
-	inside.Of(new(ladder.Ladder)).SetDial(c, noDial)
-	return c
-}
-
 func offlineDatabase(c *pgx.ConnConfig) *pgx.ConnConfig {
 	c.DialFunc, c.LookupFunc = noDial, func(_ context.Context, host string) ([]string, error) { return []string{host}, nil }
 	return c
-}
-
-// offlineCommand returns the output of a command line that does not use a database.
-func offlineCommand(ctx context.Context, arguments ...string) string {
-	var line commandLine
-	var out bytes.Buffer
-	line.connectionHook = offline
-	line.run(ctx, append([]string{"--management-url=", "--timeout=1s"}, arguments...), streams{strings.NewReader(""), &out, &out})
-	return out.String()
 }
 
 func TestThePageShowsNoPassword(t *testing.T) {

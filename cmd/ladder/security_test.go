@@ -14,7 +14,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/creack/pty"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -79,8 +78,6 @@ func TestCertificatesNeedEncryption(t *testing.T) {
 	assert.Contains(t, r.err, "use https")
 }
 
-const hostile = "red\x1b[31m\x9b31m\u009b2J\r\u202enuf"
-
 // Publishers choose the text of messages, which operators see on their terminals.
 func TestMessagesCannotSteerTheTerminal(t *testing.T) {
 	t.Parallel()
@@ -121,38 +118,6 @@ func TestAReportHasNoForgedLines(t *testing.T) {
 	var out bytes.Buffer
 	printProblems(&out, []ops.Finding{{Object: "destination x\nAll is well."}}, nil)
 	assert.NotContains(t, out.String(), "\nAll is well.")
-}
-
-// asked is the error stream of a command that asks a question. It calls answer when the question
-// appears.
-type asked struct {
-	printed bytes.Buffer
-	answer  func()
-}
-
-func (a *asked) Write(text []byte) (int, error) {
-	if bytes.Contains(text, []byte("to continue")) {
-		a.answer()
-	}
-	return a.printed.Write(text)
-}
-
-// answering runs a command line whose standard input is a terminal. It types what answer returns
-// when the command asks.
-func answering(t *testing.T, answer func() string, arguments ...string) ran {
-	t.Helper()
-	keyboard, terminal, err := pty.Open()
-	require.NoError(t, err)
-	t.Cleanup(func() { _, _ = keyboard.Close(), terminal.Close() })
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
-	defer cancel()
-	var out bytes.Buffer
-	failure := asked{answer: func() {
-		_, err := keyboard.WriteString(answer() + "\n")
-		assert.NoError(t, err)
-	}}
-	code := run(ctx, arguments, streams{terminal, &out, &failure})
-	return ran{code, out.String(), failure.printed.String()}
 }
 
 // A question says what is about to be deleted or moved, how many messages, and where.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"io"
 	"strings"
 	"testing"
 	"time"
@@ -34,17 +33,6 @@ func statusWithProblems(t *testing.T, n int) *status {
 		s.reasons = append(s.reasons, &overview.Reason{Label: label, Queue: "billing.invoices-0", Failed: 709})
 	}
 	return s
-}
-
-// printStatusOn returns the status as a terminal shows it, and checks that it fits.
-func printStatusOn(t *testing.T, s *status, columns, rows int) string {
-	t.Helper()
-	text := captureTerminal(t, columns, rows, func(out io.Writer) { require.NoError(t, s.print(out, false)) })
-	text = colorCodes.ReplaceAllString(text, "")
-	t.Log("\n" + text)
-	assertFits(t, text, columns)
-	assert.Less(t, strings.Count(text, "\n"), rows)
-	return text
 }
 
 func TestStatusShowsProblemsBeforeHealthyQueues(t *testing.T) {

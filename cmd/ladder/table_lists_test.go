@@ -16,12 +16,6 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-const (
-	sampleUUID  = "0b9f6c1e-52d7-4a38-9c41-7e2f8a6d3b05"
-	sampleError = `Post "https://acme.example/hook": dial tcp 192.0.2.1:443: connection refused`
-	sampleName  = "注文-webhooks-for-the-customers-of-the-european-region-and-beyond-🙂-東京-17"
-)
-
 // assertListFits runs a command on a terminal of 80 columns, and looks for patterns in its output.
 func assertListFits(t *testing.T, flags []string, line string, patterns ...string) {
 	t.Helper()
