@@ -10,41 +10,12 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
-
-// bindQueue binds a quorum queue to the destination "mail", and returns a channel to read it with.
-func bindQueue(tb testing.TB, url string) *amqp.Channel {
-	tb.Helper()
-	require.NoError(tb, newPublisher(tb, url).Ping(tb.Context())) // it declares the ladder
-	conn, err := amqp.Dial(url)
-	require.NoError(tb, err)
-	tb.Cleanup(func() { _ = conn.Close() })
-	ch, err := conn.Channel()
-	require.NoError(tb, err)
-	_, err = ch.QueueDeclare("mail", true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
-	require.NoError(tb, err)
-	require.NoError(tb, newLadder(tb).Bind(tb.Context(), ch, "mail", "mail"))
-	return ch
-}
-
-// numbered returns the messages of a transaction. Their bodies count from 0, and their keys have
-// another order.
-func numbered(transaction, n int) []timer.Timer {
-	all := make([]timer.Timer, n)
-	for i := range all {
-		all[i] = timer.Timer{
-			Destination: "mail", Key: fmt.Sprint(transaction, ":", n-i), IfAbsent: i%5 == 4,
-			ContentType: strconv.Itoa(transaction), Body: []byte(strconv.Itoa(i)),
-		}
-	}
-	return all
-}
 
 // commit stores messages in one transaction: the first with Schedule in a savepoint, the last with
 // Schedule, and the others with ScheduleMany.

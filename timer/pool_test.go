@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net/url"
 	"slices"
 	"strconv"
 	"sync"
@@ -17,32 +16,11 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/postgrestest"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
-
-// withFullPool returns the site with a pool of one connection, and that connection, which is taken.
-// open counts the connections that have passed the pool's hooks.
-func (s *site) withFullPool(database string) (_ *site, taken *pgxpool.Conn, open *atomic.Int32) {
-	s.Helper()
-	config, err := pgxpool.ParseConfig(database)
-	require.NoError(s, err)
-	open = new(atomic.Int32)
-	config.MaxConns = 1
-	config.AfterConnect = func(context.Context, *pgx.Conn) error { open.Add(1); return nil }
-	config.BeforeClose = func(*pgx.Conn) { open.Add(-1) }
-	full := *s
-	full.pool, err = pgxpool.NewWithConfig(s.Context(), config)
-	require.NoError(s, err)
-	s.Cleanup(full.pool.Close)
-	taken, err = full.pool.Acquire(s.Context())
-	require.NoError(s, err)
-	s.Cleanup(taken.Release)
-	return &full, taken, open
-}
 
 func TestAFullPoolHoldsUpNoTimer(t *testing.T) {
 	t.Parallel()
@@ -61,27 +39,6 @@ func TestAFullPoolHoldsUpNoTimer(t *testing.T) {
 	inbox.wait(t, 2)
 	require.Eventually(t, func() bool { return s.count("outbox") == 0 }, testwait.Limit, 10*time.Millisecond)
 	require.EqualValues(t, 2, open.Load(), "the reserve is one connection, with the pool's hooks")
-}
-
-// limitedUser returns the URL of a user that may use the sites' tables, on few connections.
-func limitedUser(t *testing.T, connections int, sites ...*site) string {
-	t.Helper()
-	admin := sites[0].pool
-	role := sites[0].schema + "_user"
-	_, err := admin.Exec(t.Context(), fmt.Sprintf(`CREATE ROLE %s LOGIN PASSWORD 'secret' CONNECTION LIMIT %d`, role, connections))
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		_, err := admin.Exec(context.Background(), fmt.Sprintf(`DROP OWNED BY %s; DROP ROLE %[1]s`, role))
-		require.NoError(t, err)
-	})
-	for _, s := range sites {
-		_, err = admin.Exec(t.Context(), fmt.Sprintf(`GRANT USAGE ON SCHEMA %s TO %s; GRANT ALL ON ALL TABLES IN SCHEMA %[1]s TO %[2]s`, s.schema, role))
-		require.NoError(t, err)
-	}
-	database, err := url.Parse(postgrestest.URL(t))
-	require.NoError(t, err)
-	database.User = url.UserPassword(role, "secret")
-	return database.String()
 }
 
 // The user may open no connection beyond its pool. It takes ten seconds until the relay logs.
@@ -155,48 +112,6 @@ func newTenants(t *testing.T, n int) []*site {
 		tenants = append(tenants, s)
 	}
 	return tenants
-}
-
-// A fullPool is a pool without a free connection, for relays that send to one mailbox.
-type fullPool struct {
-	pool      *pgxpool.Pool
-	open      *atomic.Int32
-	publisher *ladder.Publisher
-	inbox     *mailbox
-}
-
-func newFullPool(s *site, database string) *fullPool {
-	s.Helper()
-	broker := brokertest.VHost(s.TB)
-	full, _, open := s.withFullPool(database)
-	return &fullPool{
-		pool:      full.pool,
-		open:      open,
-		publisher: newPublisher(s.TB, broker),
-		inbox:     newMailbox(s.TB, broker),
-	}
-}
-
-// reserved returns the number of open connections beyond the pool.
-func (f *fullPool) reserved() int { return int(f.open.Load()) - 1 }
-
-func (f *fullPool) relay(s *site, config timer.RelayConfig) (stop func()) {
-	s.Helper()
-	onFullPool := *s
-	onFullPool.pool = f.pool
-	return onFullPool.relay(f.publisher, config)
-}
-
-// requireSending schedules a timer for each tenant, and waits until all have been sent.
-func (f *fullPool) requireSending(tenants ...*site) {
-	before := len(f.inbox.all())
-	for _, s := range tenants {
-		s.schedule(timer.Timer{Destination: "mail"})
-	}
-	f.inbox.wait(tenants[0].TB, before+len(tenants))
-	for _, s := range tenants {
-		require.True(s, testwait.Poll(testwait.Limit, func() bool { return s.count("outbox") == 0 }))
-	}
 }
 
 func TestRelaysOfAPoolShareAReserve(t *testing.T) {

@@ -1,127 +1,23 @@
 package timer_test
 
 import (
-	"cmp"
 	"context"
-	"crypto/rand"
-	"flag"
-	"os"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
-	"github.com/rabbitladder/ladder/internal/test/postgrestest"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// TestMain fixes the seed. RAPID_SEED or -rapid.seed chooses another one, and 0 a random one.
-func TestMain(m *testing.M) {
-	if err := flag.Set("rapid.seed", cmp.Or(os.Getenv("RAPID_SEED"), "1")); err != nil {
-		panic(err)
-	}
-	if schema := os.Getenv(relaySchema); schema != "" {
-		runRelay(schema, os.Getenv(relayDatabase), os.Getenv(relayBroker))
-	}
-	brokertest.Main(m)
-}
-
 // levels is the size of the tests' ladders, in which failed messages wait.
 const levels = 4
-
-// A site is a schema for one test.
-type site struct {
-	testing.TB
-	pool   *pgxpool.Pool
-	schema string
-	timers *timer.Timers
-}
-
-func newSite(tb testing.TB) *site {
-	tb.Helper()
-	return newSiteAt(tb, postgrestest.URL(tb))
-}
-
-func newSiteAt(tb testing.TB, url string) *site {
-	tb.Helper()
-	s := &site{TB: tb, schema: "test_" + strings.ToLower(rand.Text()[:10])}
-	config, err := pgxpool.ParseConfig(url)
-	require.NoError(tb, err)
-	config.MaxConns = 24
-	s.pool, err = pgxpool.NewWithConfig(tb.Context(), config)
-	require.NoError(tb, err)
-	tb.Cleanup(s.pool.Close)
-	s.timers, err = timer.New(timer.Config{Schema: s.schema})
-	require.NoError(tb, err)
-	require.NoError(tb, s.timers.Migrate(tb.Context(), s.pool))
-	tb.Cleanup(func() {
-		_, err := s.pool.Exec(context.Background(), `DROP SCHEMA `+s.schema+` CASCADE`)
-		require.NoError(tb, err)
-	})
-	return s
-}
-
-func (s *site) schedule(t timer.Timer) timer.Scheduled {
-	s.Helper()
-	scheduled, err := s.timers.Schedule(s.Context(), s.pool, t)
-	require.NoError(s, err)
-	return scheduled
-}
-
-func (s *site) cancel(destination, key string) timer.Verdict {
-	s.Helper()
-	verdict, err := s.timers.Cancel(s.Context(), s.pool, destination, key)
-	require.NoError(s, err)
-	return verdict
-}
-
-func (s *site) list(destination string, options timer.ListOptions) []timer.Entry {
-	s.Helper()
-	entries, err := s.timers.List(s.Context(), s.pool, destination, options)
-	require.NoError(s, err)
-	return entries
-}
-
-// count returns the number of rows of a table.
-func (s *site) count(table string) int {
-	s.Helper()
-	var n int
-	require.NoError(s, s.pool.QueryRow(s.Context(), `SELECT count(*) FROM `+s.schema+`.`+table).Scan(&n))
-	return n
-}
-
-// spread changes when all timers are due: the first after delay, the others apart from each other
-// in the order of their keys, which are numbers. It returns when the first is due.
-func (s *site) spread(delay, apart time.Duration) time.Time {
-	s.Helper()
-	due := time.Now().Add(delay).Truncate(time.Microsecond)
-	_, err := s.pool.Exec(s.Context(), `UPDATE `+s.schema+`.timers SET due = $1::timestamptz + key::int * $2::interval`, due, apart)
-	require.NoError(s, err)
-	return due
-}
-
-// relay runs a relay until the test ends or calls stop.
-func (s *site) relay(publisher *ladder.Publisher, config timer.RelayConfig) (stop func()) {
-	s.Helper()
-	relay, err := s.timers.NewRelay(s.pool, publisher, config)
-	require.NoError(s, err)
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan error, 1)
-	go func() { done <- relay.Run(ctx) }()
-	stop = sync.OnceFunc(func() {
-		cancel()
-		require.NoError(s, <-done)
-	})
-	s.Cleanup(stop)
-	return stop
-}
 
 // A mailbox collects the messages of a consumer.
 type mailbox struct {
@@ -236,12 +132,31 @@ func newPublisher(tb testing.TB, url string) *ladder.Publisher {
 	return p
 }
 
-// claim moves all due timers to the outbox, like a relay that dies before it publishes them.
-func (s *site) claim(n int) {
-	s.Helper()
-	tag, err := s.pool.Exec(s.Context(), strings.ReplaceAll(`
-WITH gone AS (DELETE FROM schema.timers WHERE due <= now() RETURNING *)
-INSERT INTO schema.outbox SELECT gone.*, clock_timestamp() + interval '30 s' FROM gone`, "schema", s.schema))
-	require.NoError(s, err)
-	require.EqualValues(s, n, tag.RowsAffected())
+// bindQueue binds a quorum queue to the destination "mail", and returns a channel to read it with.
+func bindQueue(tb testing.TB, url string) *amqp.Channel {
+	tb.Helper()
+	require.NoError(tb, newPublisher(tb, url).Ping(tb.Context())) // it declares the ladder
+	conn, err := amqp.Dial(url)
+	require.NoError(tb, err)
+	tb.Cleanup(func() { _ = conn.Close() })
+	ch, err := conn.Channel()
+	require.NoError(tb, err)
+	_, err = ch.QueueDeclare("mail", true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
+	require.NoError(tb, err)
+	require.NoError(tb, newLadder(tb).Bind(tb.Context(), ch, "mail", "mail"))
+	return ch
+}
+
+// bindFullQueue binds the queue "full", which refuses all messages, to the destination "full".
+func bindFullQueue(t *testing.T, url string) *amqp.Channel {
+	t.Helper()
+	conn, err := amqp.Dial(url)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	ch, err := conn.Channel()
+	require.NoError(t, err)
+	_, err = ch.QueueDeclare("full", true, false, false, false, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
+	require.NoError(t, err)
+	require.NoError(t, newLadder(t).Bind(t.Context(), ch, "full", "full"))
+	return ch
 }
