@@ -3,7 +3,6 @@ package ladderui_test
 import (
 	"html"
 	"net/http"
-	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -11,15 +10,6 @@ import (
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/require"
 )
-
-// addForm returns a fresh form with some lines.
-func (s *timerSite) addForm(lines string) url.Values {
-	s.Helper()
-	_, form := s.fields("add", "")
-	form.Set("destination", destination)
-	form.Set("lines", lines)
-	return form
-}
 
 func TestAddTimersInTheBrowser(t *testing.T) {
 	t.Parallel()

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
@@ -148,3 +149,34 @@ func contains(t *testing.T, page string, texts ...string) {
 		require.Contains(t, page, text)
 	}
 }
+
+// silentDatabase never answers.
+type silentDatabase struct{}
+
+func (silentDatabase) QueryRow(ctx context.Context, _ string, _ ...any) pgx.Row {
+	<-ctx.Done()
+	return failedRow{ctx.Err()}
+}
+
+type failedRow struct{ err error }
+
+func (r failedRow) Scan(...any) error { return r.err }
+
+// repeat stores a schedule for 1 July at noon in Tokyo, which is 05:00 in Berlin.
+func (s *timerSite) repeat(to, key string) {
+	s.Helper()
+	_, err := s.timers.Repeat(testwait.Context(s), s.pool, timer.Recurring{Destination: to, Key: key, Cron: "0 12 1 7 *", Zone: "Asia/Tokyo"})
+	require.NoError(s, err)
+}
+
+// addForm returns a fresh form with some lines.
+func (s *timerSite) addForm(lines string) url.Values {
+	s.Helper()
+	_, form := s.fields("add", "")
+	form.Set("destination", destination)
+	form.Set("lines", lines)
+	return form
+}
+
+// details finds what opens the details of a row.
+const details = `//summary[.="Details"]`

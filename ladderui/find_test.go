@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chromedp/chromedp"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -28,13 +27,6 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 	"github.com/rabbitladder/ladder/timer"
 )
-
-// find submits the search field of the menu.
-func (t *tab) find(text string) {
-	t.Helper()
-	t.do(chromedp.SendKeys(`//nav//input[@name="text"]`, text+"\r"))
-	t.sees("are never searched")
-}
 
 func TestAReaderFindsACustomersMessages(t *testing.T) {
 	t.Parallel()

@@ -1,27 +1,13 @@
 package ladderui_test
 
 import (
-	"context"
 	"net/http"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/timer"
 )
-
-// silentDatabase never answers.
-type silentDatabase struct{}
-
-func (silentDatabase) QueryRow(ctx context.Context, _ string, _ ...any) pgx.Row {
-	<-ctx.Done()
-	return failedRow{ctx.Err()}
-}
-
-type failedRow struct{ err error }
-
-func (r failedRow) Scan(...any) error { return r.err }
 
 func TestFindingsIncludeTimers(t *testing.T) {
 	t.Parallel()

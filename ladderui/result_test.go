@@ -1,9 +1,7 @@
 package ladderui_test
 
 import (
-	"io"
 	"net/http"
-	"net/http/cookiejar"
 	"net/url"
 	"strings"
 	"testing"
@@ -18,54 +16,6 @@ import (
 	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/ops"
 )
-
-// A visitor keeps cookies as a browser does, but follows no redirect.
-type visitor struct {
-	*site
-	client   *http.Client
-	referrer string
-}
-
-func (s *site) newVisitor() visitor {
-	s.Helper()
-	jar, err := cookiejar.New(nil)
-	require.NoError(s, err)
-	stop := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	return visitor{site: s, client: &http.Client{Jar: jar, CheckRedirect: stop, Timeout: stepLimit}}
-}
-
-type answer struct {
-	status int
-	header http.Header
-	text   string
-}
-
-func (v visitor) send(method, path string, form url.Values) answer {
-	v.Helper()
-	request, err := http.NewRequestWithContext(v.Context(), method, v.server.URL+"/admin/ladder/"+path, strings.NewReader(form.Encode()))
-	require.NoError(v, err)
-	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	request.Header.Set("Referer", v.referrer)
-	response, err := v.client.Do(request)
-	require.NoError(v, err)
-	defer response.Body.Close() //nolint:errcheck // the body was read
-	page, err := io.ReadAll(response.Body)
-	require.NoError(v, err)
-	require.NotContains(v, string(page), "<script>")
-	return answer{response.StatusCode, response.Header, plainly(string(page))}
-}
-
-func (v visitor) load(path string) string {
-	v.Helper()
-	return v.send(http.MethodGet, path, nil).text
-}
-
-// submit posts a form with the hidden field that allows a redirect.
-func (v visitor) submit(path string, form url.Values) answer {
-	v.Helper()
-	form.Set("redirect", "")
-	return v.send(http.MethodPost, path, form)
-}
 
 func TestTheNextLoadShowsTheResultOfARedirectOnce(t *testing.T) {
 	t.Parallel()

@@ -3,7 +3,6 @@ package ladderui_test
 import (
 	"fmt"
 	"net/http"
-	"sync"
 	"testing"
 	"time"
 
@@ -17,21 +16,6 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
-
-// holdInspections makes inspections wait, but not counts, until the caller calls release.
-func (s *site) holdInspections() (release func()) {
-	s.Helper()
-	released := make(chan struct{})
-	s.proxyAPI(func(r *http.Request) {
-		if isForSurvey(r) {
-			select {
-			case <-released:
-			case <-r.Context().Done():
-			}
-		}
-	})
-	return sync.OnceFunc(func() { close(released) })
-}
 
 // openSlowOverview returns when the table of queues is visible, and does not wait for the rest.
 func (s *site) openSlowOverview(scripts bool) *tab {

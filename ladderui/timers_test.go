@@ -15,9 +15,6 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// details finds what opens the details of a row.
-const details = `//summary[.="Details"]`
-
 func TestOneCustomersTimer(t *testing.T) {
 	t.Parallel()
 	s := newTimerSite(t)
