@@ -26,7 +26,7 @@ var tables = []string{"timers", "outbox", "recurring", "handled"}
 // recipe returns the indented blocks under a heading of the reference.
 func recipe(t *testing.T, heading string) []string {
 	t.Helper()
-	document, err := os.ReadFile("../../../../docs/reference/timers.md")
+	document, err := os.ReadFile("../../../../docs/reference/database.md")
 	require.NoError(t, err)
 	_, section, found := strings.Cut(string(document), "# "+heading+"\n")
 	require.True(t, found, heading)
