@@ -37,7 +37,7 @@ func TestCompleteAnExport(t *testing.T) {
 	}
 
 	r := complete(strings.Replace(export, "amq.topic", "shop.unroutable", 1))
-	assert.Equal(t, exitFindings, r.code)
+	assert.Equal(t, exitNegative, r.code)
 	assert.Contains(t, r.err, `exchange "shop.unroutable" in virtual host "a"`)
 	assert.NotEmpty(t, r.out)
 	assert.Contains(t, complete("\n"+strings.Replace(export, `"q"}]`, `"q"},]`, 1)).err, "line 3: invalid character ']'")
@@ -76,7 +76,7 @@ func TestCompleteDropsBindingsOfTransientObjects(t *testing.T) {
 		binding("l.3x1s.delivery", "queue", "mailer"), binding("amq.topic", "queue", "amq.gen-JzTY20BRgKO"), binding("l.3x1s.echo", "queue", "l.3x1s.echo-rate.q"),
 	} {
 		r := complete(missing)
-		assert.Equal(t, exitFindings, r.code, missing)
+		assert.Equal(t, exitNegative, r.code, missing)
 		assert.Contains(t, r.out, `"source"`)
 	}
 }

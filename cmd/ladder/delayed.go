@@ -75,7 +75,7 @@ func (c *scanFlags) scan(
 	description := selection.describeForJournal(rate.appendRate()...)
 	o = o.With(flags.intent(description, c.Note)).Rate(optional.OrZero(c.Rate))
 	err = run(o, ops.ScanConfig{DropUserIDs: c.DropUserIDs})
-	scanned := err == nil || errors.Is(err, errFindings)
+	scanned := err == nil || errors.Is(err, errNegative)
 	if len(c.Queue) > 0 && scanned {
 		printNotice(stdio.err, describeUnreachedBacklog(ctx, o, c.Queue[0]))
 	}

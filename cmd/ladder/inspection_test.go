@@ -131,7 +131,7 @@ func TestStatusNamesAnUnreachableAPI(t *testing.T) {
 	api := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	t.Cleanup(api.Close)
 	r := newJournalFixture(t).try("status --management-url " + api.URL)
-	assert.Equal(t, exitFindings, r.code)
+	assert.Equal(t, exitNegative, r.code)
 	assert.Contains(t, r.out, "! management API: Most checks were skipped")
 }
 

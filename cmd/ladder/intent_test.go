@@ -137,7 +137,7 @@ func TestChangesToTimersAreNoted(t *testing.T) {
 		assert.NotContains(t, do(line).err, "warning", line)
 	}
 	for _, line := range []string{"cancel reminders b --yes", "move reminders --prefix a: --by 3h --yes", "pause reports daily"} {
-		assert.Equal(t, exitFindings, command(t, slices.Concat(flags, strings.Fields(line))...).code, "it changes nothing: %s", line)
+		assert.Equal(t, exitNegative, command(t, slices.Concat(flags, strings.Fields(line))...).code, "it changes nothing: %s", line)
 	}
 	const daily = `||1|the schedule "daily" for reports|`
 	assert.Equal(t, []string{

@@ -175,7 +175,7 @@ func TestStatusNamesMishaps(t *testing.T) {
 			t.Parallel()
 			s := newMishapFixture(t, 100*time.Millisecond)
 			c.cause(s)
-			assert.Equal(t, exitFindings, s.awaitOutput("status", c.says).code)
+			assert.Equal(t, exitNegative, s.awaitOutput("status", c.says).code)
 			eventually(t, func() bool { return hasFinding(s.status().Problems, c.code) })
 			s.awaitLog(c.logs)
 		})

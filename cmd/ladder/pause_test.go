@@ -23,7 +23,7 @@ func TestPauseAndResume(t *testing.T) {
 	_, err := ch.Consume("inbox", "raw", false, false, false, false, nil)
 	require.NoError(t, err)
 	r = try("pause", "inbox", "--wait", "1s")
-	assert.Equal(t, exitFindings, r.code)
+	assert.Equal(t, exitNegative, r.code)
 	assert.Contains(t, r.out, "Still at work: 1 consumer.")
 	assert.NotContains(t, r.out, "can miss")
 	assert.JSONEq(t, `{"queue": "inbox", "paused": true, "consumers": 1}`, try("--management-url=", "pause", "inbox", "--wait", "1s", "-o", "json").out)

@@ -52,12 +52,12 @@ func TestCompressedBodies(t *testing.T) {
 	assert.Equal(t, `"customer-41"`, rowsOf(t, s.do("failed", "list", "mailer", "-o", "csv"))[0]["body"])
 
 	r = s.do("failed", "drop", "mailer", "--except=customer-42", "--yes", "--note=a test")
-	assert.Equal(t, exitFindings, r.code)
+	assert.Equal(t, exitNegative, r.code)
 	assert.Regexp(t, `^dropped 1, kept 2\n +The command skipped 1 message.*"43".*"br"`, r.out)
 
 	file := filepath.Join(t.TempDir(), "corrected.json")
 	require.NoError(t, os.WriteFile(file, []byte("\ufeff{}"), 0o600))
-	assert.Equal(t, exitFindings, s.do("failed", "replay", "mailer", "--message-id=43", "--body", file).code)
+	assert.Equal(t, exitNegative, s.do("failed", "replay", "mailer", "--message-id=43", "--body", file).code)
 	assert.Zero(t, s.do("failed", "replay", "mailer", "--message-id=42", "--body", file).code)
 	s.await("mailer", 1)
 	d, _, err := s.ch.Get("mailer", true)

@@ -74,7 +74,7 @@ func TestANearlyReachedLimitIsAProblemInTheStatus(t *testing.T) {
 	s := withLargeLimit(t)
 	for queue, severity := range map[string]ops.Severity{"mailer.failed": ops.Warning, "ladder.1x1h.level-00": ops.Error} {
 		r := s.awaitOutput(withNearlyFull(t, queue)+" status -o json", "At least 80 %")
-		assert.Equal(t, exitFindings, r.code, queue)
+		assert.Equal(t, exitNegative, r.code, queue)
 		var shown statusJSON
 		require.NoError(t, json.Unmarshal([]byte(r.out), &shown))
 		limits := slices.DeleteFunc(shown.Problems, func(f ops.Finding) bool { return f.Code != ops.PolicyMaxLength })
@@ -88,8 +88,8 @@ func TestALargeLimitIsANoteInTheStatus(t *testing.T) {
 	t.Parallel()
 	s := withLargeLimit(t)
 	const note = "policy-max-length: policy default: It applies to"
-	assert.Equal(t, exitFindings, s.awaitOutput("inspect", "WARNING policy-max-length").code)
-	assert.Equal(t, exitFindings, s.try("verify").code)
+	assert.Equal(t, exitNegative, s.awaitOutput("inspect", "WARNING policy-max-length").code)
+	assert.Equal(t, exitNegative, s.try("verify").code)
 	assert.Contains(t, s.do("status").out, "NOTE: "+note)
 
 	var shown statusJSON

@@ -170,7 +170,7 @@ func (o timersOutcome) print(flags *ladderFlags, stdio streams) (err error) {
 		_, err = fmt.Fprintln(stdio.out, o.text)
 	}
 	if o.failed {
-		return errors.Join(err, errFindings, errReported)
+		return errors.Join(err, errNegative, errReported)
 	}
 	return err
 }
