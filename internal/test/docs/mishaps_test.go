@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// testsOfMishaps has the tests of each row in docs/reference/mishaps.md, in the same order.
+// testsOfMishaps has the tests of each mishap in docs/troubleshooting.md, in the same order.
 var testsOfMishaps = []string{
 	// Handlers fail, and there is no journal.
 	"TestFailingHandlersAreNotWell",
@@ -77,7 +77,10 @@ func TestMishapsHaveTestsAndQuoteTheProduct(t *testing.T) {
 			product.WriteString(source)
 		}
 	}
-	rows := regexp.MustCompile(`(?m)^\| .*`).FindAllString(read(t, "docs/reference/mishaps.md"), -1)[1:]
+	_, table, found := strings.Cut(read(t, "docs/troubleshooting.md"), "\n| Mishap |")
+	require.True(t, found)
+	table, _, _ = strings.Cut(table, "\n\n")
+	rows := regexp.MustCompile(`(?m)^\| .*`).FindAllString(table, -1)
 	require.Len(t, rows, len(testsOfMishaps))
 	quotes := regexp.MustCompile("`(.+?)`")
 	for i, row := range rows {
