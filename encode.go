@@ -120,7 +120,8 @@ func (l *Ladder) route(units uint64, destination string) Route {
 	}
 }
 
-// firstExchange returns the exchange of the highest level whose bit is 1.
+// firstExchange returns the exchange of the highest level whose bit is 1. Messages enter there,
+// because a publish to the top level can take twenty times as long.
 func (l *Ladder) firstExchange(units uint64) string {
 	if units == 0 {
 		return l.delivery

@@ -201,7 +201,8 @@ func (d *diagnosis) spareQueueRemedy(bind, unbind string) string {
 }
 
 // withStoppedQueueHint begins a remedy with how to find a stopped quorum queue, on the versions
-// where an inspection cannot.
+// where an inspection cannot. There, the management API lists the queue's running node as online,
+// and has no check for leaders. AMQP counts 0 messages, as for an empty queue.
 func (d *diagnosis) withStoppedQueueHint(remedy string) string {
 	if !version.HidesStoppedQueues(d.snapshot.Broker.Version) {
 		return remedy

@@ -16,7 +16,11 @@ const (
 	maxPunctualWait = time.Second
 )
 
-// A byteBudget counts the bytes of a dispatcher's claimed messages.
+// A byteBudget counts the bytes of a dispatcher's claimed messages. Each dispatcher has its own
+// budget, so that retries can't hold up a backlog.
+//
+// Large messages delay the next claim, and don't shrink it. A claim must take whole groups, and
+// small claims would make other timers wait more often behind a dead queue.
 type byteBudget struct {
 	// maxWait is how long a message counts at most, so that a dead queue cannot stop the dispatcher.
 	maxWait  time.Duration

@@ -11,15 +11,18 @@ import (
 )
 
 const (
-	// maxReserveConns limits the connections of a reserve. With only one, a relay that waits for a
-	// lock on its tables would stop all other relays.
+	// maxReserveConns limits the connections of a reserve. A single connection keeps 60 relays less
+	// than a second late beside a backlog, but a relay that waits for a lock on its tables would
+	// then stop all other relays.
 	maxReserveConns = 4
 	// refusalPause is how long an extra pool is out of use after it has failed to connect.
 	refusalPause = time.Second
 )
 
 // A reserve has the connections that all relays of a pool use while that pool is full. It has one
-// for each running relay, up to maxReserveConns, and any relay can use any of them.
+// for each running relay, up to maxReserveConns, and any relay can use any of them. It connects
+// only when the pool is full, because permanent connections would be taken from programs that are
+// at the server's limit.
 //
 // Each connection has an extra pool of its own, because a pgxpool.Pool cannot change its size.
 type reserve struct {

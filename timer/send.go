@@ -40,6 +40,10 @@ func newGroupOutcome(timers []claimedTimer, errs []error) groupOutcome {
 //   - The relay is stopping, and has reached writeCutoff.
 //
 // Any other timeout is a failure, for example behind a queue that confirms nothing.
+//
+// The relay gives back a message that has missed its turn, or one slow destination would take all
+// slots. A claim can't skip that destination instead, because a transaction's group can have
+// several. The price is that a relay can read a message several times during a backlog.
 func missedItsTurn(err error) bool {
 	behindBacklog := errors.Is(err, inside.Of(largestLadder).ErrBacklog())
 	cutOff := errors.Is(err, context.Canceled)

@@ -14,9 +14,10 @@ import (
 // maxShortExpiry is the longest x-expires of a short-lived queue.
 const maxShortExpiry = time.Hour
 
-// IsShortLived reports whether a queue should get its messages through the shared entry queue.
-// That hop can lose messages, so it is only for classic queues that soon go away by themselves, and
-// that accept every message.
+// IsShortLived reports whether a queue should get its messages through the shared entry queue. That
+// hop can lose messages, so it is only for classic queues that soon go away by themselves, and that
+// accept every message. Quorum queues that expire are bound directly, because at-most-once
+// dead-lettering loses more on the way to a quorum queue, and they rarely strand a message.
 func IsShortLived(info declare.QueueInfo) bool {
 	expires, ok := table.Integer(info.Arguments["x-expires"])
 	expiresSoon := info.Classic && ok && expires <= maxShortExpiry.Milliseconds()

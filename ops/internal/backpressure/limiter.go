@@ -1,5 +1,6 @@
 // Package backpressure slows down a replay of failed or parked messages, so that it exceeds neither
-// the operator's rate nor the limits of the target queues.
+// the operator's rate nor the limits of the target queues. It measures the room before the replay
+// sends, because a full queue with drop-head confirms a new message and deletes its oldest.
 package backpressure
 
 import (
