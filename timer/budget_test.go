@@ -66,7 +66,7 @@ func TestRelayHoldsOneClaimOfLargeMessages(t *testing.T) {
 			FROM (SELECT at, error, count(*) FROM ladder.errors GROUP BY at, error) AS unsent`))
 	}()
 	b.relay(pacedPublisher(t, b.url, ".mail", 2*time.Millisecond), timer.RelayConfig{})
-	b.awaitEmpty()
+	b.await(func() bool { return b.count("timers") == 0 }, "the second half is not claimed")
 	require.Equal(t, "500", b.ask(b.pool, `SELECT max(held) FROM ladder.claims WHERE at < (SELECT min(at) FROM ladder.claims) + interval '10 s'`))
 }
 
