@@ -1,10 +1,15 @@
 package cause_test
 
 import (
+	"encoding/base32"
+	"encoding/base64"
+	"fmt"
+	"math/rand/v2"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/text/cause"
 )
@@ -33,6 +38,54 @@ func TestCause(t *testing.T) {
 	}
 }
 
+func TestTheIDsOfARequestAreNoPartOfItsCause(t *testing.T) {
+	t.Parallel()
+	random := rand.NewChaCha8([32]byte{})
+	randomBytes := func(n int) []byte {
+		b := make([]byte, n)
+		_, _ = random.Read(b)
+		return b
+	}
+	for _, format := range []string{
+		"https response error StatusCode: 403, RequestID: %s, HostID: %s, api error AccessDenied: Access Denied",
+		"SlowDown: Please reduce your request rate.\n\tstatus code: 503, request id: %s, host id: %s",
+		"Access Denied (Status Code: 403; Request ID: %s; Extended Request ID: %s; Proxy: null)",
+		"<Error><Code>NoSuchKey</Code><RequestId>%s</RequestId><HostId>%s</HostId></Error>",
+		`{"error":"denied","request_id":"%s","host_id":"%s"}`,
+		"denied: x-request-id=%s host-id=%s",
+	} {
+		want := fmt.Sprintf(format, "…", "…")
+		var common string
+		for i := range 1000 {
+			requestID := base32.StdEncoding.EncodeToString(randomBytes(10)) // some have no digit
+			hostID := base64.StdEncoding.EncodeToString(randomBytes(56 + i%3))
+			reason := fmt.Sprintf(format, requestID, hostID)
+			general, words := cause.Of(reason)
+			require.Equal(t, want, general, reason)
+			require.Equal(t, []string{requestID, hostID}, words)
+			common = cause.Common(common, reason)
+		}
+		assert.Equal(t, want, common)
+	}
+}
+
+func TestTextsThatResembleAnIDStayInTheCause(t *testing.T) {
+	t.Parallel()
+	for _, reason := range []string{
+		"invalid request ID: EMPTY",
+		"get the request ID: ResourceNotFoundException",
+		"get the request ID: PERMISSION_DENIED",
+		"read the host ID: /var/lib/dbus/machine-id: permission denied",
+		"get the request ID: KMSAccessDeniedException",
+		"get the request ID: InvalidAccessKeyID",
+		"request invalid: QWERTZASDFGHYXCV",
+		"RequestIdentifierWasUsedTwiceInAPI",
+		"missing: Settings/Payments/Provider/Cards/APIKey=",
+	} {
+		assert.Equal(t, reason, string(cause.Append(nil, reason)))
+	}
+}
+
 func TestPatternsAndValues(t *testing.T) {
 	t.Parallel()
 	for reason, want := range map[string][3]string{
@@ -50,6 +103,7 @@ func TestPatternsAndValues(t *testing.T) {
 
 func FuzzCause(f *testing.F) {
 	f.Add("POST https://user@hooks.shop24.example/v1: 403 Forbidden (order 17, a@b.example)")
+	f.Add("RequestID: QWERTZASDFGHYXCV, HostID: a+B/cdefGHIJklm0nop=")
 	f.Fuzz(func(t *testing.T, reason string) {
 		general, words := cause.Of(reason)
 		assert.Equal(t, "before"+general, string(cause.Append([]byte("before"), reason)))
