@@ -20,10 +20,7 @@ func (h *handler) downloadMessages(w http.ResponseWriter, r *request) {
 		httpError(w, http.StatusBadRequest, errorText(err))
 		return
 	}
-	// Clear the server's write deadline. Nothing is written until the scan has finished, and a
-	// deadline that has expired by then cannot be extended.
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{})
-	file := &attachment{ResponseWriter: deadlineWriter{w}, filename: s.Queue + ".csv"}
+	file := &attachment{ResponseWriter: w, filename: s.Queue + ".csv"}
 	switch err := h.writeMessagesCSV(file, r, s); {
 	case err == nil:
 	case file.started:
@@ -95,7 +92,7 @@ func (h *handler) downloadJournal(w http.ResponseWriter, r *request, name string
 		httpError(w, http.StatusServiceUnavailable, errorText(err))
 	case j == nil:
 		httpError(w, http.StatusNotFound, "This ladder has no journal.")
-	case journalDownloads[name](&attachment{ResponseWriter: deadlineWriter{w}, filename: name}, zone, j, s) != nil:
+	case journalDownloads[name](&attachment{ResponseWriter: w, filename: name}, zone, j, s) != nil:
 		panic(http.ErrAbortHandler) // abort, so that the browser does not save a truncated file
 	}
 }
