@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"path"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -22,6 +23,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/journal"
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/ops"
@@ -201,12 +203,17 @@ func TestFindSearchesOnlyAllowedNotes(t *testing.T) {
 	contains(t, answer, "a retry in hooks", "a retry in payroll", "2 held keys", `the page "history"`)
 	assert.NotContains(t, answer, "in the history")
 
-	for _, authorize := range []func(*http.Request) bool{only("queue", "hooks"), except("queue=payroll")} {
-		answer = s.findAs(authorize, "text=teapot&queue=hooks")
-		contains(t, answer, "a retry in hooks", "1 held key", "1 note in the history", "history?period=week&queue=hooks", `the page "history"`)
-		assert.NotContains(t, answer, "payroll")
-		assert.Equal(t, s.findAs(authorize, "text=payroll-2"), s.findAs(authorize, "text=payroll-1"))
-	}
+	authorize := only("queue", "hooks")
+	answer = s.findAs(authorize, "text=teapot&queue=hooks")
+	contains(t, answer, "a retry in hooks", "1 held key", "1 note in the history", "history?period=week&queue=hooks", `the page "history"`)
+	assert.NotContains(t, answer, "payroll")
+	assert.Equal(t, s.findAs(authorize, "text=payroll-2"), s.findAs(authorize, "text=payroll-1"))
+
+	// This user can open the lists without a queue, which show payroll too.
+	s.serve(s.operator, func(c *ladderui.Config) { c.Authorize = except("queue=payroll") })
+	contains(t, s.site.get("retrying"), "payroll-1")
+	contains(t, s.site.get("history"), "payroll-1")
+	contains(t, s.findAs(except("queue=payroll"), "text=teapot"), "a retry in payroll", "2 held keys", "2 notes in the history")
 }
 
 func TestFindSearchesOnlyAllowedTimers(t *testing.T) {
@@ -226,15 +233,108 @@ func TestFindSearchesOnlyAllowedTimers(t *testing.T) {
 	contains(t, answer, "ada:rate", `the page "timers"`)
 	assert.NotRegexp(t, "ada:(trial|debt|claimed)|No match", answer)
 
-	for _, authorize := range []func(*http.Request) bool{only("destination", "reminders"), except("destination=dunning")} {
-		answer = s.findAs(authorize, "text=ada&destination=reminders")
-		contains(t, answer, "ada:trial", `the page "timers"`)
-		assert.NotContains(t, answer, "dunning")
-		assert.Equal(t, s.findAs(authorize, "text=bob:debt"), s.findAs(authorize, "text=ada:debt"))
-	}
+	authorize := only("destination", "reminders")
+	answer = s.findAs(authorize, "text=ada&destination=reminders")
+	contains(t, answer, "ada:trial", `the page "timers"`)
+	assert.NotContains(t, answer, "dunning")
+	assert.Equal(t, s.findAs(authorize, "text=bob:debt"), s.findAs(authorize, "text=ada:debt"))
+
+	// This user can open the lists without a destination, which show dunning too.
+	contains(t, s.findAs(except("destination=dunning"), "text=ada"), "ada:debt", "ada:claimed", "ada:rate")
+	contains(t, s.site.get("timers?search=ada"), "ada:debt", "ada:claimed")
+	contains(t, s.site.get("schedules?search=ada"), "ada:rate")
 
 	contains(t, s.findAs(only("token", "x"), "text=ada&token=x"), "ada:debt", "ada:rate")
 	assert.NotContains(t, s.findAs(only("only", "mine"), "text=ada&only=mine"), "ada:")
+}
+
+func TestFindAsksAboutNoNameOfAnAllowedList(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.site = newSite(t, nil)
+	s.withJournal()
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: "billing"}))
+	s.store("billing", 1, func(_ int, m *amqp.Publishing) { m.Body = []byte("ada") })
+	s.await("find?text=ada", "1 failed in billing")
+	s.note(20, func(i int) journal.Note {
+		return journal.Note{Kind: journal.Failed, Time: time.Now().UnixMilli(), Queue: fmt.Sprint("queue-", i), Reason: "ada is unknown"}
+	})
+	for i := range 20 {
+		s.schedule(fmt.Sprint("destination-", i), fmt.Sprint("ada:", i))
+	}
+
+	var asked []string
+	var calling sync.Mutex
+	answer := s.findAs(func(r *http.Request) bool {
+		if assert.True(t, calling.TryLock(), "the calls of one search must not overlap") {
+			defer calling.Unlock()
+			asked = append(asked, path.Base(r.URL.Path)+" "+r.FormValue("queue")+r.FormValue("destination"))
+			time.Sleep(20 * time.Millisecond) // lets another call begin, if it can
+		}
+		return true
+	}, "text=ada")
+	contains(t, answer, "ada:19", "20 notes in the history", "1 failed in billing")
+	parking := s.operator.Ladder().ParkingQueue()
+	want := []string{"messages billing.failed", "messages " + parking, "retrying ", "retrying ", "history ", "timers ", "schedules "}
+	assert.ElementsMatch(t, want, asked)
+}
+
+func TestTheTimeForTheQueuesBeginsAfterAuthorize(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.fail("no such mailbox", "ada")
+	var lastCall time.Time
+	search := overview.Search{
+		Operator:    s.operator,
+		Text:        "ada",
+		Timeout:     stepLimit,
+		ReadJournal: func(context.Context) (*ops.Journal, error) { return nil, ops.ErrNoJournal },
+		Permit: func(overview.Place) error {
+			lastCall = time.Now()
+			return nil
+		},
+		LockQueue: func(ctx context.Context, _ string) (unlock func(), err error) {
+			end, _ := ctx.Deadline()
+			assert.GreaterOrEqual(t, end.Sub(lastCall), stepLimit)
+			return func() {}, nil
+		},
+	}
+	answer, err := search.Run(t.Context())
+	require.NoError(t, err)
+	assert.True(t, answer.Found)
+}
+
+func TestASlowAuthorizeKeepsNobodyElseFromTheDatabase(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.schedule("reminders", "ada:trial")
+	stalled, resume := context.WithCancel(t.Context())
+	defer resume()
+	var isStalled atomic.Bool
+	s.serve(s.operator, func(c *ladderui.Config) {
+		c.Timers, c.Database = s.timers, s.pool
+		c.Authorize = func(r *http.Request) bool {
+			if r.FormValue("user") != "slow" || path.Base(r.URL.Path) == "find" {
+				return true
+			}
+			if r.FormValue("destination") == "" {
+				return false
+			}
+			isStalled.Store(true)
+			<-stalled.Done()
+			return true
+		}
+	})
+	slow, err := http.Get(s.server.URL + "/admin/ladder/find?text=ada&user=slow")
+	require.NoError(t, err)
+	defer func() { _ = slow.Body.Close() }()
+	require.True(t, testwait.Poll(testwait.Limit, isStalled.Load))
+	contains(t, s.get("find?text=ada"), "1 timer for reminders")
+
+	resume()
+	answer, err := io.ReadAll(slow.Body)
+	require.NoError(t, err)
+	assert.Contains(t, string(answer), "1 timer for reminders")
 }
 
 func TestRefusedTimersDoNotCountTowardsTheLimitOfASearch(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/timersearch"
@@ -13,34 +14,17 @@ import (
 
 var errDatabaseInUse = errors.New("other searches are reading the database: try again when they have finished")
 
-// searchTimers is the database's part of the page "find". One search runs at a time, because it
-// takes seconds, and the service may need the same pool for its own work. permit can be nil.
+// searchTimers is the database's part of the page "find". permit can be nil.
 func (h *handler) searchTimers(ctx context.Context, text string, permit permitFunc) ([]timersearch.Table, error) {
-	unlock, err := h.taskLocks.lock(ctx, "find", lockTimeout)
-	if err != nil {
-		return nil, errDatabaseInUse
-	}
-	defer unlock()
-	if permit == nil {
-		return inside.Of(h.Timers).Search(ctx, h.Timers, h.Database, text)
-	}
-
-	destinations, err := h.Timers.Destinations(ctx, h.Database)
+	scope, gaps, err := h.permittedTimers(ctx, permit)
 	if err != nil {
 		return nil, err
 	}
-	scope := timersearch.Scope{}
-	var gaps []timersearch.Table
-	if allowed, refusal := allowedDestinations(overview.Timers, destinations, permit); refusal != nil {
-		scope[timersearch.Timers] = allowed
-		scope[timersearch.Outbox] = allowed // the lists of timers include the outbox
-		gaps = append(gaps, timersearch.Table{Name: timersearch.Timers, Err: refusal})
-	}
-	if allowed, refusal := allowedDestinations(overview.Schedules, destinations, permit); refusal != nil {
-		scope[timersearch.Schedules] = allowed
-		gaps = append(gaps, timersearch.Table{Name: timersearch.Schedules, Err: refusal})
-	}
-	tables, err := inside.Of(h.Timers).SearchIn(ctx, h.Timers, h.Database, text, scope)
+	var tables []timersearch.Table
+	err = h.readForSearch(ctx, func(ctx context.Context) (err error) {
+		tables, err = inside.Of(h.Timers).SearchIn(ctx, h.Timers, h.Database, text, scope)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -52,10 +36,58 @@ func (h *handler) searchTimers(ctx context.Context, text string, permit permitFu
 	return append(tables, gaps...), nil
 }
 
-// allowedDestinations returns the destinations that the user may search. The refusal is nil if the
-// user may see each of them, and also the list of all.
-func allowedDestinations(kind overview.PlaceKind, destinations []string, permit permitFunc) (allowed []string, refusal error) {
-	refusal = permit(overview.Place{Kind: kind})
+// readForSearch lets one search at a time read the database, because that takes seconds, and the
+// service may need the same pool for its own work. Each call restarts the search's time, so earlier
+// calls of Authorize don't count.
+func (h *handler) readForSearch(ctx context.Context, read func(context.Context) error) error {
+	ctx, cancel := deadline.Restart(ctx)
+	defer cancel()
+	unlock, err := h.taskLocks.lock(ctx, "find", lockTimeout)
+	if err != nil {
+		return errDatabaseInUse
+	}
+	defer unlock()
+	return read(ctx)
+}
+
+// permittedTimers returns what the user may search, and a gap for each list that is limited. A list
+// without a destination shows all of them, so permittedTimers asks about single destinations only
+// if that list is refused.
+func (h *handler) permittedTimers(ctx context.Context, permit permitFunc) (scope timersearch.Scope, gaps []timersearch.Table, err error) {
+	if permit == nil {
+		return nil, nil, nil
+	}
+	timersRefusal := permit(overview.Place{Kind: overview.Timers})
+	schedulesRefusal := permit(overview.Place{Kind: overview.Schedules})
+	if timersRefusal == nil && schedulesRefusal == nil {
+		return nil, nil, nil
+	}
+	var destinations []string
+	err = h.readForSearch(ctx, func(ctx context.Context) (err error) {
+		destinations, err = h.Timers.Destinations(ctx, h.Database)
+		return err
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	scope = timersearch.Scope{}
+	if timersRefusal != nil {
+		allowed, gap := allowedDestinations(overview.Timers, destinations, permit, timersRefusal)
+		scope[timersearch.Timers] = allowed
+		scope[timersearch.Outbox] = allowed // the lists of timers include the outbox
+		gaps = append(gaps, timersearch.Table{Name: timersearch.Timers, Err: gap})
+	}
+	if schedulesRefusal != nil {
+		allowed, gap := allowedDestinations(overview.Schedules, destinations, permit, schedulesRefusal)
+		scope[timersearch.Schedules] = allowed
+		gaps = append(gaps, timersearch.Table{Name: timersearch.Schedules, Err: gap})
+	}
+	return scope, gaps, nil
+}
+
+// allowedDestinations asks about each destination after the refusal of the list of all. It also
+// returns why the other destinations are not searched.
+func allowedDestinations(kind overview.PlaceKind, destinations []string, permit permitFunc, refusal error) (allowed []string, gap error) {
 	for _, destination := range destinations {
 		if err := permit(overview.Place{Kind: kind, Name: destination}); err != nil {
 			refusal = err
@@ -63,8 +95,8 @@ func allowedDestinations(kind overview.PlaceKind, destinations []string, permit 
 			allowed = append(allowed, destination)
 		}
 	}
-	if refusal != nil && len(allowed) > 0 {
-		refusal = fmt.Errorf("%w for some destinations", refusal)
+	if len(allowed) > 0 {
+		return allowed, fmt.Errorf("%w for some destinations", refusal)
 	}
-	return allowed, refusal
+	return nil, refusal
 }

@@ -45,16 +45,35 @@ func ForCall(ctx context.Context) (context.Context, context.CancelFunc) {
 
 type budgetKey struct{}
 
+type budget struct {
+	end     time.Time
+	restart func() (context.Context, context.CancelFunc)
+}
+
 // WithBudget is like [Within], for a caller that prefers a partial result to an error. Steps that
 // the operation can do without then give up early; see [Remaining].
 func WithBudget(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
-	return Within(context.WithValue(ctx, budgetKey{}, time.Now().Add(limit)), limit)
+	b := budget{
+		end:     time.Now().Add(limit),
+		restart: func() (context.Context, context.CancelFunc) { return WithBudget(ctx, limit) },
+	}
+	return Within(context.WithValue(ctx, budgetKey{}, b), limit)
+}
+
+// Restart repeats the call of [WithBudget] that has made ctx, so the new context has the whole time
+// again, even if ctx has run out of it. Values and cancellations that were added to ctx after that
+// call are lost. If ctx has no budget, Restart returns it unchanged.
+func Restart(ctx context.Context) (context.Context, context.CancelFunc) {
+	if b, ok := ctx.Value(budgetKey{}).(budget); ok {
+		return b.restart()
+	}
+	return ctx, func() {}
 }
 
 // Remaining returns the rest of the time from [WithBudget], or a year if ctx has no budget.
 func Remaining(ctx context.Context) time.Duration {
-	if end, ok := ctx.Value(budgetKey{}).(time.Time); ok {
-		return max(0, time.Until(end).Round(10*time.Millisecond))
+	if b, ok := ctx.Value(budgetKey{}).(budget); ok {
+		return max(0, time.Until(b.end).Round(10*time.Millisecond))
 	}
 	return 365 * 24 * time.Hour
 }

@@ -25,7 +25,9 @@ type Search struct {
 	Operator *ops.Operator
 	// Text is an ID, a customer key or any text. White space around it does not count.
 	Text string
-	// Timeout limits the whole search. The places that are left at that time become gaps.
+	// Timeout limits the search. The places that are left at that time become gaps. Calls of Permit
+	// can be slow and many, so the time for the queues begins again after them. SearchTimers can
+	// restart its time too; see [deadline.Restart].
 	Timeout time.Duration
 	// BrokerFlags and DatabaseFlags go into the commands of the answer that need that server. Each
 	// flag is followed by a space.

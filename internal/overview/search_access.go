@@ -9,14 +9,18 @@ type access struct {
 	allowed map[string]bool // by queue
 }
 
-// accessTo asks about the part as a whole, and about each queue. The list of queues must not depend
-// on the search's text, or a gap would tell that a refused queue has that text.
+// accessTo asks about the part as a whole, whose list shows all queues. After a refusal, it asks
+// about each queue. The queues must not depend on the search's text, or a gap would tell that a
+// refused queue has that text.
 func (s Search) accessTo(kind PlaceKind, queues []string) *access {
 	a := &access{kind: kind, allowed: map[string]bool{}}
 	if s.Permit == nil {
 		return a
 	}
 	a.refusal = s.Permit(Place{Kind: kind})
+	if a.refusal == nil {
+		return a
+	}
 	for _, queue := range queues {
 		if err := s.Permit(Place{Kind: kind, Name: queue}); err != nil {
 			a.refusal = err
@@ -51,11 +55,9 @@ func (a *access) withGap(places []Place) []Place {
 	return append(places, Place{Kind: a.kind, Gap: gap})
 }
 
-// permittedScans returns the scans that the user may run, and one gap for all others.
+// permittedScans returns the scans that the user may run, and one gap for all others. It asks
+// about each queue, because no list shows the messages of all queues.
 func (s Search) permittedScans(scans []*queueScan) (permitted []*queueScan, gaps []Place) {
-	if s.Permit == nil {
-		return scans, nil
-	}
 	var refused []string
 	var refusal error
 	for _, scan := range scans {

@@ -42,7 +42,14 @@ func (s Search) searchQueues(ctx context.Context, progress *searchProgress) (Ans
 		return answer, nil
 	}
 
-	scans, refused := s.permittedScans(s.planScans(report, found.Stopped))
+	scans := s.planScans(report, found.Stopped)
+	var refused []Place
+	if s.Permit != nil {
+		scans, refused = s.permittedScans(scans)
+		var cancel context.CancelFunc
+		ctx, cancel = deadline.Restart(ctx)
+		defer cancel()
+	}
 	isEmpty := func(scan *queueScan) bool { return found.Empty[scan.Name] && scan.expected == 0 }
 	toRead := slices.DeleteFunc(slices.Clone(scans), isEmpty)
 	progress.queues.Store(int64(len(scans)))
