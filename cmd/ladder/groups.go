@@ -28,32 +28,19 @@ const (
 // concurrentGroupings fits a user's limits of six connections and ten channels.
 const concurrentGroupings = 4
 
-// readGroups reads failed queues and the parking queue. It skips a queue if reading could harm its
-// messages, or if a replay seems to be running. The timeout limits each read, and also the time in
-// which reads begin.
+// readGroups reads failed queues and the parking queue. The timeout limits each read, and also the
+// time in which reads begin.
 func readGroups(ctx context.Context, o *ops.Operator, r *ops.Report, queues []ops.FailedQueue, timeout time.Duration) *messageGroups {
 	slots := make(chan struct{}, concurrentGroupings)
 	began := time.Now()
 	groups := &messageGroups{byQueue: map[string][]overview.Group{}, readAt: r.Taken}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	started := 0
-	budget := int64(maxGroupedTotal)
-	for _, q := range queues {
-		exceedsLimits := started == maxGroupedQueues || q.Ready > min(budget, overview.MaxGroupedMessages)
-		if q.Ready == 0 || exceedsLimits {
-			continue
-		}
-		hasOtherReader := q.Unacknowledged > 0
-		if q.Limited || hasOtherReader || slices.Contains(r.Uncounted, q.Queue) {
-			continue
-		}
+	for _, q := range queuesToGroup(r, queues) {
 		slots <- struct{}{}
 		if time.Since(began) >= timeout {
 			break
 		}
-		started++
-		budget -= q.Ready
 		wg.Go(func() {
 			defer func() { <-slots }()
 			ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -66,6 +53,27 @@ func readGroups(ctx context.Context, o *ops.Operator, r *ops.Report, queues []op
 	}
 	wg.Wait()
 	return groups
+}
+
+// queuesToGroup chooses the first queues that fit the limits. It skips a queue if reading could harm
+// its messages, or if a replay seems to be running. The result has the shortest queue first, because
+// long ones can keep all slots until the time is over.
+func queuesToGroup(r *ops.Report, queues []ops.FailedQueue) (chosen []ops.FailedQueue) {
+	budget := int64(maxGroupedTotal)
+	for _, q := range queues {
+		exceedsLimits := len(chosen) == maxGroupedQueues || q.Ready > min(budget, overview.MaxGroupedMessages)
+		if q.Ready == 0 || exceedsLimits {
+			continue
+		}
+		hasOtherReader := q.Unacknowledged > 0
+		if q.Limited || hasOtherReader || slices.Contains(r.Uncounted, q.Queue) {
+			continue
+		}
+		chosen = append(chosen, q)
+		budget -= q.Ready
+	}
+	slices.SortStableFunc(chosen, func(a, b ops.FailedQueue) int { return cmp.Compare(a.Ready, b.Ready) })
+	return chosen
 }
 
 // parkingQueueOf describes the parking queue for readGroups.
