@@ -57,6 +57,37 @@ func TestScanNoticesAnotherReader(t *testing.T) {
 	assert.Equal(t, ops.Scan{Read: 2, Shared: true}, inner)
 }
 
+func TestAShortQueueIsListedFromAfarBesideItsOnlyConsumer(t *testing.T) {
+	t.Parallel()
+	for name, isExclusive := range map[string]bool{"exclusive": true, "single active": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSmallSite(t)
+			failed := ladder.FailedQueue("mailer")
+			s.durableQueue(failed, amqp.Table{"x-queue-type": "classic", "x-single-active-consumer": !isExclusive})
+			s.put(failed, 15, func(i int) amqp.Publishing { return failedIn("mailer", i) })
+			distance := brokertest.NewDistance(50 * time.Millisecond)
+			defer distance.Close()
+			farURL, err := distance.URL(t.Context(), s.url)
+			require.NoError(t, err)
+			far := s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(farURL) })
+
+			s.do(func(ch *amqp.Channel) error {
+				require.NoError(t, ch.Qos(1, 0, false))
+				deliveries, err := ch.Consume(failed, "", false, isExclusive, false, false, nil)
+				require.NoError(t, err)
+				<-deliveries
+				listed, err := far.ListFailed(fixture.Unhurried(t), "mailer", 20)
+				assert.Len(t, listed, 14)
+				return err
+			})
+			// The list takes 32 round trips. It would take 71 if it started a consumer, which waits in
+			// vain behind the active one, and starts again for each message.
+			assert.Less(t, distance.RoundTrips(), 60)
+		})
+	}
+}
+
 func TestDropWaitsForAnotherReader(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
