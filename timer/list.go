@@ -101,14 +101,13 @@ func (o ListOptions) containsCondition(destination string) (search string, args 
 }
 
 // containsSQL returns the SQL condition that a key contains the text, and the query argument that
-// the condition needs. The caller replaces %s with that argument's placeholder.
+// the condition needs. The caller replaces %[1]s with that argument's placeholder.
 func containsSQL(text string) (format, argument string) {
 	if utf8.RuneCountInString(text) == len(text) {
-		return `strpos(lower(key), %s) > 0`, strings.ToLower(text)
+		return `strpos(lower(key), %[1]s) > 0`, strings.ToLower(text)
 	}
-	// In the client's encoding, the key has the UTF-8 bytes that the program has stored. That encoding
-	// need not be UTF8, because it defaults to the database's.
-	return `encode(convert_to(key, (SELECT pg_client_encoding())), 'hex') ~ %s`, caseFoldPattern(text)
+	matches := func(bytes string) string { return `encode(` + bytes + `, 'hex') ~ %[1]s` }
+	return inAnyEncodingSQL("key", matches), caseFoldPattern(text)
 }
 
 // query returns the statement that lists a page of timers, and its arguments.

@@ -258,11 +258,8 @@ const (
         THEN EXISTS (SELECT FROM jsonb_each_text(headers) AS h WHERE %s) END`
 )
 
-// inTextSQL returns the condition that a value of type text has the searched text. In the client's
-// encoding, the value has the bytes that the program has stored.
-func inTextSQL(value string) string {
-	return fmt.Sprintf(inBytesFormat, `convert_to(`+value+`, (SELECT pg_client_encoding()))`)
-}
+// inBytesSQL returns the condition that a value of type bytea has the searched text.
+func inBytesSQL(value string) string { return fmt.Sprintf(inBytesFormat, value) }
 
 // messageIDPart matches a text that can be in a UUID.
 var messageIDPart = regexp.MustCompile(`^[0-9A-Fa-f-]+$`)
@@ -278,9 +275,9 @@ func (s searchedTable) query(text string, destinations []string) (string, queryA
 		keyMatches = fmt.Sprintf(format, args.add(value, "text"))
 	}
 	conditions := []string{
-		inTextSQL("key"),
-		fmt.Sprintf(inBytesFormat, "body"),
-		fmt.Sprintf(inHeadersFormat, inTextSQL(`concat(h.key, ': ', h.value)`)),
+		inBytesSQL(inClientEncodingSQL("key")), // keyMatches covers other encodings
+		inBytesSQL("body"),
+		fmt.Sprintf(inHeadersFormat, inAnyEncodingSQL(`concat(h.key, ': ', h.value)`, inBytesSQL)),
 	}
 	if s.hasMessageID && messageIDPart.MatchString(text) {
 		id := args.add(strings.ToLower(text), "text")
