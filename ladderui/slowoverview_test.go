@@ -20,7 +20,12 @@ import (
 // openSlowOverview returns when the table of queues is visible, and does not wait for the rest.
 func (s *site) openSlowOverview(scripts bool) *tab {
 	s.Helper()
-	page := s.open("page.css", scripts)
+	return s.openSlowOverviewAt(s.server.URL+"/admin/ladder/", scripts)
+}
+
+func (s *site) openSlowOverviewAt(url string, scripts bool) *tab {
+	s.Helper()
+	page := s.openURL(url+"page.css", scripts)
 	eval[string](page, `location.href = "./"`)
 	require.True(s, testwait.Poll(stepLimit, func() bool {
 		hasTable, _ := chromedp.Run(page.ctx, chromedp.Evaluate[bool](`!!document.querySelector("#ahead ~ .progress, .current")`)) // it fails between two pages
@@ -136,4 +141,36 @@ func TestASlowOverviewThatIsStoppedSaysSo(t *testing.T) {
 	eval[bool](page, `stop(), true`)
 	page.sees("This page is out of date: only a part of it has arrived.", "Pause…")
 	assert.NotContains(t, page.text(), "Checking the ladder")
+}
+
+// Chromium stops the load at the click, long before the next page arrives.
+func TestASlowOverviewIsNotOutOfDateWhileItsReaderLeaves(t *testing.T) {
+	t.Parallel()
+	for name, target := range map[string]string{"button": `[aria-label="Resume mailer"]`, "link": `.queues a`} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, nil)
+			require.NoError(t, s.operator.Pause(testwait.Context(t), queue))
+			s.await("", "Resume mailer")
+			s.holdInspections()
+			g := s.newGateway()
+			page := s.openSlowOverviewAt(g.url, true)
+			g.use(func(_ http.ResponseWriter, r *http.Request) {
+				_ = r.ParseForm() // otherwise the server would not notice that the browser has gone
+				<-r.Context().Done()
+			})
+
+			// The browser answers no questions while it waits for a page, so the script cancels that.
+			eval[bool](page, fmt.Sprintf(`setTimeout(async () => {
+				document.querySelector(%q).click();
+				while (document.readyState === "loading") await sleep(50);
+				await sleep(1000);
+				window.noticeWhileLeaving = at("news")?.textContent ?? "";
+				stop();
+			}), true`, target))
+			page.sees("This page is out of date: only a part of it has arrived.")
+			page.waitFor(`"noticeWhileLeaving" in window`)
+			assert.Empty(t, eval[string](page, `noticeWhileLeaving`))
+		})
+	}
 }

@@ -85,8 +85,23 @@ function untilNextRenewal() {
   });
 }
 
+// Chromium stops a load as soon as the reader follows a link or sends a form. The page then stays
+// until the next one arrives, and must not ask for a reload, which would lose an action's result.
+// Not every browser reports that the reader has cancelled, so the wait has a limit.
+const maxLeavingTime = 120000;
+let leavingUntil = 0;
+addEventListener("beforeunload", () => { leavingUntil = performance.now() + maxLeavingTime; });
+window.navigation?.addEventListener("navigateerror", () => { leavingUntil = 0; });
+
+// untilReaderStays always waits once, because a form stops the load before beforeunload.
+async function untilReaderStays() {
+  do await sleep(250);
+  while (performance.now() < leavingUntil);
+}
+
 whenParsed(async () => {
   if (!at("news")) { // it is the last part of a page
+    await untilReaderStays();
     at("main").insertAdjacentHTML("beforeend", '<p id="news" role="status" data-refresh=""></p>');
     setNotice("only a part of it has arrived. Reload the page.");
     return;
