@@ -139,6 +139,11 @@ func (w *webKit) do(command string, parameters map[string]string) {
 	require.NoError(w, callWebDriver(w.session+command, parameters, nil))
 }
 
+func (w *webKit) resize(width, height int) {
+	w.Helper()
+	require.NoError(w, callWebDriver(w.session+"/window/rect", map[string]int{"width": width, "height": height}, nil))
+}
+
 // eval decodes the value of an expression into result. It can fail between two pages.
 func (w *webKit) eval(expression string, result any) error {
 	parameters := map[string]any{"script": "return " + expression, "args": []any{}}

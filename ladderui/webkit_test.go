@@ -1,6 +1,7 @@
 package ladderui_test
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"path"
@@ -25,6 +26,7 @@ func TestFaultLongInWebKit(t *testing.T) {
 	t.Run("search without scripts", func(t *testing.T) { searchShowsOnlyItsNewestProgress(t, false) })
 	t.Run("renewal", overviewRenewsItself)
 	t.Run("slow overview", latePartsOfAnOverviewTakeTheirPlaces)
+	t.Run("narrow window", theTableKeepsItsPlaceInANarrowWindow)
 	t.Run("enter", enterOnATickedBoxSendsNoForm)
 }
 
@@ -132,6 +134,37 @@ func latePartsOfAnOverviewTakeTheirPlaces(t *testing.T) {
 	page.waitUntilLoaded()
 	assert.Regexp(t, `(?s)3 failed.*Ready.*smtp: connection refused.*Pause…`, page.text())
 	assert.NotContains(t, page.text(), "Checking the ladder")
+}
+
+func theTableKeepsItsPlaceInANarrowWindow(t *testing.T) {
+	s := newSite(t, nil)
+	for i := range 9 {
+		require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: fmt.Sprint("queue-", i)}))
+	}
+	s.store(queue, 3, func(int, *amqp.Publishing) {})
+	s.reasons("smtp: connection refused")
+	s.await("", "Pause queue-8")
+	page := newWebKit(t)
+	page.resize(390, 700)
+	release := s.holdInspections()
+	page.startOpening(s.server.URL + "/admin/ladder/")
+	page.waitFor(`!!document.querySelector(".current")`)
+	const table = `document.querySelector(".queues")`
+	top := func() (pixels float64) {
+		require.NoError(t, page.eval(table+`.getBoundingClientRect().top`, &pixels))
+		return pixels
+	}
+	require.NoError(t, page.eval(table+`.scrollIntoView()`, nil))
+	before := top()
+
+	release()
+	page.waitUntilLoaded()
+	page.sees("smtp: connection refused")
+	assert.InDelta(t, before, top(), 2, "after the late parts")
+
+	s.publish("nowhere", "parked")
+	page.sees("1 parked")
+	assert.InDelta(t, before, top(), 2, "after a renewal")
 }
 
 func enterOnATickedBoxSendsNoForm(t *testing.T) {

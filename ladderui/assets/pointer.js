@@ -46,7 +46,7 @@ function keepingAim(change) {
   const tops = new Map(buttons().map((button) => [button, topOf(button)]));
   const aimed = buttonUnderPointer();
   pointer.aimedAt = aimed ?? pointer.aimedAt;
-  change();
+  keepingScroll(change);
   const intruder = () => {
     const button = buttonUnderPointer();
     return pointer.aimedAt && button !== pointer.aimedAt ? button : null;
