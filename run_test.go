@@ -131,13 +131,12 @@ func TestCauseAfterASignalUsesNoAttempt(t *testing.T) { //nolint:paralleltest //
 
 const serviceVariable = "LADDER_TEST_SERVICE"
 
-// serviceAndExit is the process of TestRunHandlesSignals. Its service waits for the broker at an
-// address, or hangs while it stops.
+// serviceAndExit is the process of startService. Its service waits for the broker at an address, or
+// hangs while it stops.
 func serviceAndExit(address string) {
 	parts := []ladder.Part{ladder.Task(func(ctx context.Context) error {
 		fmt.Println("started")
 		<-ctx.Done()
-		fmt.Println("stopping")
 		time.Sleep(testwait.Limit)
 		return nil
 	})}
@@ -159,37 +158,48 @@ func serviceAndExit(address string) {
 	os.Exit(0)
 }
 
+// startService starts the process of serviceAndExit, and returns the lines that it prints.
+func startService(t *testing.T, brokerAddress string) (*exec.Cmd, *bufio.Scanner) {
+	t.Helper()
+	process := exec.CommandContext(testwait.Context(t), os.Args[0])
+	process.Env = append(os.Environ(), serviceVariable+"="+brokerAddress)
+	process.Stderr = os.Stderr
+	out, err := process.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, process.Start())
+	return process, bufio.NewScanner(out)
+}
+
 func TestRunHandlesSignals(t *testing.T) {
 	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0") // a broker that never answers
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = silent.Close() })
-	for name, c := range map[string]struct {
-		broker string
-		signal os.Signal
-		after  []string // the signal is sent after each of these lines
-		want   string
-	}{
-		"SIGINT without a broker":  {silent.Addr().String(), os.Interrupt, []string{"serving"}, "exit status 0"},
-		"SIGTERM without a broker": {silent.Addr().String(), syscall.SIGTERM, []string{"serving"}, "exit status 0"},
-		"a second signal":          {"none", syscall.SIGTERM, []string{"started", "stopping"}, "signal: terminated"},
-	} {
-		t.Run(name, func(t *testing.T) {
+	for _, sent := range []os.Signal{os.Interrupt, syscall.SIGTERM} {
+		t.Run(sent.String(), func(t *testing.T) {
 			t.Parallel()
-			process := exec.CommandContext(testwait.Context(t), os.Args[0])
-			process.Env, process.Stderr = append(os.Environ(), serviceVariable+"="+c.broker), os.Stderr
-			out, err := process.StdoutPipe()
-			require.NoError(t, err)
-			require.NoError(t, process.Start())
-			lines := bufio.NewScanner(out)
-			for _, want := range c.after {
-				require.True(t, lines.Scan())
-				require.Equal(t, want, lines.Text())
-				require.NoError(t, process.Process.Signal(c.signal))
-			}
+			process, lines := startService(t, silent.Addr().String())
+			require.True(t, lines.Scan())
+			require.Equal(t, "serving", lines.Text())
+			require.NoError(t, process.Process.Signal(sent))
 			assert.False(t, lines.Scan(), lines.Text())
-			_ = process.Wait()
-			assert.Equal(t, c.want, process.ProcessState.String())
+			assert.NoError(t, process.Wait())
 		})
 	}
+}
+
+func TestAnotherSignalEndsTheProcessOnlyAfterASecond(t *testing.T) {
+	t.Parallel()
+	process, lines := startService(t, "none")
+	require.True(t, lines.Scan())
+	require.Equal(t, "started", lines.Text())
+	first := time.Now()
+	ended := make(chan error, 1)
+	go func() { ended <- process.Wait() }()
+	for len(ended) == 0 {
+		_ = process.Process.Signal(syscall.SIGTERM)
+		time.Sleep(20 * time.Millisecond)
+	}
+	require.EqualError(t, <-ended, "signal: terminated")
+	assert.GreaterOrEqual(t, time.Since(first), time.Second)
 }

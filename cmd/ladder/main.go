@@ -15,6 +15,7 @@ import (
 	"os/signal"
 	"strings"
 	"syscall"
+	"time"
 	_ "time/tzdata" // the image has no time zones
 
 	"github.com/alecthomas/kong"
@@ -81,7 +82,9 @@ type commandLine struct {
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // a second signal kills the process at once
+	// Another signal kills the process, but only after a second. One stop can arrive as two signals,
+	// if a wrapper passes on a signal that the command has also got.
+	context.AfterFunc(ctx, func() { time.AfterFunc(time.Second, stop) })
 	// A lost terminal can cause several hangups, so none of them kills the process.
 	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
 		ctx, _ = signal.NotifyContext(ctx, syscall.SIGHUP)
