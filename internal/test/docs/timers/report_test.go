@@ -26,7 +26,9 @@ func daily(report func(ctx context.Context, date string) error) ladder.Handler {
 			return ladder.Permanent(errors.New("the message is not a run"))
 		}
 		end := until.Format(time.DateOnly) // compare dates, in case you change the hour
-		for day := from; day.Format(time.DateOnly) < end; day = day.AddDate(0, 0, 1) {
+		// Count the days in UTC, because a local clock can skip midnight.
+		first := time.Date(from.Year(), from.Month(), from.Day(), 0, 0, 0, 0, time.UTC)
+		for day := first; day.Format(time.DateOnly) < end; day = day.AddDate(0, 0, 1) {
 			dayBefore := day.AddDate(0, 0, -1)
 			if err := report(ctx, dayBefore.Format(time.DateOnly)); err != nil {
 				return err
@@ -87,5 +89,26 @@ func TestNoDayIsReportedEarlyAfterTheHourHasChanged(t *testing.T) {
 		}
 		want := []string{"1999-12-31", "2000-01-01", "2000-01-02", "2000-01-03", "2000-01-04", "2000-01-05"}
 		assert.Equal(t, want, dates)
+	})
+}
+
+// Santiago's clocks skip the midnight with which 15 October 2000 begins.
+func TestEachDayIsReportedOnceIfTheClockSkipsMidnight(t *testing.T) {
+	t.Parallel()
+	inMemory(t, func(t *testing.T, b *laddertest.Broker, timers *timer.Timers) {
+		t.Helper()
+		var dates []string
+		config := ladder.ConsumerConfig{Queue: "reports", Destinations: []string{"report"}}
+		b.Consume(config, daily(func(_ context.Context, date string) error {
+			dates = append(dates, date)
+			return nil
+		}))
+		b.Advance(time.Until(time.Date(2000, time.October, 12, 12, 0, 0, 0, time.UTC)))
+		schedule := timer.Recurring{Destination: "report", Key: "sales", Cron: "@daily", Zone: "America/Santiago"}
+		_, err := timers.Repeat(t.Context(), nil, schedule)
+		require.NoError(t, err)
+
+		b.Advance(5 * 24 * time.Hour)
+		assert.Equal(t, []string{"2000-10-12", "2000-10-13", "2000-10-14", "2000-10-15", "2000-10-16"}, dates)
 	})
 }
