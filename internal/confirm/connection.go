@@ -64,6 +64,8 @@ func (c *connection) drainAndDrop() {
 	c.session.Drop(errTooManyChannels)
 }
 
+var errMaybeReturned = fmt.Errorf("%w: the broker has returned this message, or another with the same MessageId", ErrOutcomeUnknown)
+
 // sendOnce makes one attempt to send a message. It returns true if another attempt can succeed.
 func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err error) {
 	peer := Peer{
@@ -90,6 +92,10 @@ func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err 
 		return false, nil
 	case returned:
 		return c.handleReturn(ctx, m)
+	case maybeReturned:
+		m.MaybeSent = true
+		m.suspicion.isolation = isolatedAlone
+		return true, errMaybeReturned
 	case nacked:
 		m.Nacked = true
 		return !m.NackIsFinal, ErrNacked
@@ -155,7 +161,7 @@ func rerouteIfRefused(m *Message, pc *publishChannel, outcome outcome) bool {
 		}
 		m.MaybeSent = m.MaybeSent || !pc.wasClosedBecauseOf(m, refused)
 		reason = session.Explain(refused)
-	case unsent, confirmed, abandoned:
+	case unsent, confirmed, maybeReturned, abandoned:
 		return false
 	}
 	m.Path.Avoid(reason)

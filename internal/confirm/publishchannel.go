@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -114,6 +113,7 @@ const (
 	unsent        outcome = iota // the broker does not have the message
 	confirmed                    // basic.ack
 	returned                     // basic.return, and then basic.ack
+	maybeReturned                // basic.ack, after a basic.return that may be another message's
 	nacked                       // basic.nack
 	channelClosed                // the channel closed before the confirm
 	abandoned                    // the caller's context ended before the confirm
@@ -183,15 +183,15 @@ type attempt struct {
 	prevWriteDone <-chan struct{} // writeDone of the previous attempt, or nil
 	writeDone     chan struct{}   // closed when the write is finished or skipped
 	written       *list.Element   // in connection.progress
+	returnWatch   *returnWatch    // in channel.returns
 	stalled       chan struct{}   // closed when the write has not advanced for stallTimeout
 
 	// claimed is set by the attempt right before the write, or by the caller of send when that
 	// caller gives up. If the caller is first, the message is not written.
-	claimed    atomic.Bool
-	done       chan struct{} // closed when the fields below are set
-	key        string        // from Path.Route
-	routingKey string        // from Path.Stamp
-	writtenAt  time.Time
+	claimed   atomic.Bool
+	done      chan struct{} // closed when the fields below are set
+	key       string        // from Path.Route
+	writtenAt time.Time
 	outcome
 }
 
@@ -239,13 +239,14 @@ func (a *attempt) run(ctx context.Context) {
 	pc.unconfirmed.Add(-1)
 	pc.stalled.Store(false)
 	pc.lastResponseAt.Store(time.Now().UnixNano())
-	switch {
+	switch tally := pc.returns.answered(a.returnWatch); {
 	case !confirm.Acked():
 		a.outcome = nacked
-	case pc.returns.take(a):
-		a.outcome = returned
-	default:
+	case tally == nil:
 		a.outcome = confirmed
+	default:
+		// The attempt keeps its slot meanwhile, so at most a window of candidates can gather.
+		a.outcome = tally.outcome(pc.closed)
 	}
 }
 
@@ -271,11 +272,11 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 	a.key = key
 	a.writtenAt = time.Now()
 	pc.unconfirmed.Add(1)
-	var msg amqp.Publishing
-	a.routingKey, msg = a.message.Path.Stamp(key)
+	routingKey, msg := a.message.Path.Stamp(key)
 	msg.Body = a.body
 	a.body = nil
-	confirm, err := pc.channel.PublishWithDeferredConfirm(exchange, a.routingKey, true, false, msg)
+	a.returnWatch = pc.returns.watch(returnKey{id: msg.MessageId, exchange: exchange, key: routingKey})
+	confirm, err := pc.channel.PublishWithDeferredConfirm(exchange, routingKey, true, false, msg)
 	if errors.Is(err, amqp.ErrClosed) {
 		// The channel closed before the last frame was written, so the message was not sent.
 		pc.unconfirmed.Add(-1)
@@ -311,53 +312,6 @@ func (a *attempt) claimRoute(ctx context.Context) (exchange, key string, ok bool
 		}
 	}
 	return "", "", false
-}
-
-// A returnTracker stores the messages that the broker has returned until their attempts ask for
-// them. The attempts read the NotifyReturn channel themselves, because a separate goroutine would
-// race with the confirms: in a test of that design, 1,785 of 25,600 outcomes were wrong.
-type returnTracker struct {
-	pending <-chan amqp.Return
-	mu      sync.Mutex
-	counts  map[returnKey]int
-}
-
-// A returnKey identifies a message in flight. Two attempts with equal returnKeys have sent the same
-// message by the same route, so it does not matter which of them takes the return.
-type returnKey struct{ id, exchange, key string }
-
-// take reports whether the broker has returned a message. Call it after the message's confirm is
-// resolved, because a return comes before the confirm.
-func (r *returnTracker) take(a *attempt) bool {
-	r.mu.Lock() // another attempt may be moving this message's return from r.pending to r.counts
-	defer r.mu.Unlock()
-	r.drainPending()
-	key := returnKey{a.message.Publishing.MessageId, a.message.Exchange, a.routingKey}
-	if r.counts[key] == 0 {
-		return false
-	}
-	r.counts[key]--
-	if r.counts[key] == 0 {
-		delete(r.counts, key)
-	}
-	return true
-}
-
-func (r *returnTracker) drainPending() {
-	for {
-		select {
-		case ret, open := <-r.pending:
-			if !open {
-				return
-			}
-			if r.counts == nil {
-				r.counts = make(map[returnKey]int)
-			}
-			r.counts[returnKey{ret.MessageId, ret.Exchange, ret.RoutingKey}]++
-		default:
-			return
-		}
-	}
 }
 
 func isClosed(c <-chan struct{}) bool {

@@ -22,9 +22,9 @@ type suspicion struct {
 	excused bool
 }
 
-// An isolation is the result of refusals that have closed a message's channel. An isolated message
-// uses a separate channel of its exchange, or the quarantine channel if the broker allows no more
-// channels.
+// An isolation is the result of refusals that have closed a message's channel, or of a return that
+// may be another message's. An isolated message uses a separate channel of its exchange, or the
+// quarantine channel if the broker allows no more channels.
 type isolation int
 
 const (

@@ -49,6 +49,7 @@ type broker struct {
 	down, nacking, failedQueueFull period
 	refusingBindings, writesHang   period
 	storeBusy, diskBusy            period
+	routesFlap                     period // every other publish of a channel finds no route
 	cutBeforeStore, cutAfterStore  int // the number of coming publishes that lose their connection
 }
 
@@ -173,6 +174,9 @@ func (b *broker) accept(p publish) {
 // store answers a publish, and returns the outcome for the history.
 func (b *broker) store(p publish) (outcome string) {
 	ch, targets := p.channel, b.route(p.exchange, p.key)
+	if b.routesFlap.active() && p.mandatory && p.number%2 == 0 {
+		targets = nil
+	}
 	switch {
 	case ch.closed:
 		return "not stored, because its channel has closed"
