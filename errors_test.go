@@ -58,5 +58,31 @@ func TestSafeToRetry(t *testing.T) {
 	assert.True(t, ladder.SafeToRetry(batch(unsent, unsent)))
 	assert.False(t, ladder.SafeToRetry(batch(unsent, unknown)))
 	assert.False(t, ladder.SafeToRetry(nil))
-	assert.False(t, ladder.SafeToRetry(errors.New("another")))
+	another := errors.New("another")
+	assert.False(t, ladder.SafeToRetry(another))
+
+	for _, join := range []func(...error) error{errors.Join, chainErrors} {
+		assert.True(t, ladder.SafeToRetry(join(another, unsent, batch(unsent))))
+		assert.False(t, ladder.SafeToRetry(join(unsent, another, unknown)))
+		assert.False(t, ladder.SafeToRetry(join(batch(unsent), batch(unsent, unknown))))
+		assert.False(t, ladder.SafeToRetry(join(unknown, batch(unsent))))
+		assert.False(t, ladder.SafeToRetry(join(another, another)))
+	}
+	assert.False(t, ladder.SafeToRetry(fmt.Errorf("%w, and then %w", unsent, unknown)))
+}
+
+// A chainError joins errors as libraries did before errors.Join: only Is and As reach each error.
+type chainError []error
+
+func chainErrors(errs ...error) error { return chainError(errs) }
+
+func (c chainError) Error() string        { return c[0].Error() }
+func (c chainError) Is(target error) bool { return errors.Is(c[0], target) }
+func (c chainError) As(target any) bool   { return errors.As(c[0], target) }
+
+func (c chainError) Unwrap() error {
+	if len(c) == 1 {
+		return nil
+	}
+	return c[1:]
 }
