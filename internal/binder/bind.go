@@ -97,6 +97,8 @@ func (b *Binder) bindDestinations(ctx context.Context, on *session.Session, dest
 		b.warnBoundDirectly(err)
 		return b.bindEach(ctx, on, b.queue, destinations)
 	}
+	// Even a consumer that stops must check the isolation again, or the queue could stay bound twice.
+	completing := session.Uninterrupted(ctx)
 	for switched := false; err == nil; switched = true {
 		to, other := b.queue, b.names.Queue()
 		if isolated {
@@ -105,7 +107,7 @@ func (b *Binder) bindDestinations(ctx context.Context, on *session.Session, dest
 		var failed error
 		switch {
 		case switched:
-			failed = declare.ForEach(ctx, on, destinations, func(ch *amqp.Channel, destination string) error {
+			failed = declare.ForEach(completing, on, destinations, func(ch *amqp.Channel, destination string) error {
 				if err := l.Bind(ctx, ch, to, destination); err != nil {
 					return err
 				}
@@ -122,7 +124,7 @@ func (b *Binder) bindDestinations(ctx context.Context, on *session.Session, dest
 			return nil
 		}
 		before := isolated
-		if isolated, err = b.isIsolated(ctx, on); err == nil && isolated == before {
+		if isolated, err = b.isIsolated(completing, on); err == nil && isolated == before {
 			return failed
 		}
 	}

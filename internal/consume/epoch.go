@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -33,35 +34,36 @@ func (ep *epoch) close() {
 }
 
 // callOrDiscard returns the result of call(), or an error if ctx ends first. If call() succeeds
-// after ctx has ended, its result is passed to discard().
-func callOrDiscard[T any](ctx context.Context, call func() (*T, error), discard func(*T)) (*T, error) {
+// after ctx has ended, its result is passed to discard(). Both run in a goroutine of the group.
+func callOrDiscard[T any](ctx context.Context, group *sync.WaitGroup, call func() (*T, error), discard func(*T)) (*T, error) {
 	if ctx.Err() != nil {
-		return nil, fmt.Errorf("%w: %w", session.ErrNotConnected, ctx.Err())
+		return nil, session.NotConnected(ctx.Err())
 	}
 	type result struct {
 		value *T
 		err   error
 	}
-	done := make(chan result, 1)
-	go func() {
+	done := make(chan result)
+	group.Go(func() {
 		value, err := call()
-		done <- result{value, err}
-	}()
+		select {
+		case done <- result{value, err}:
+		case <-ctx.Done():
+			if err == nil {
+				discard(value)
+			}
+		}
+	})
 	select {
 	case r := <-done:
 		return r.value, r.err
 	case <-ctx.Done():
-		go func() {
-			if r := <-done; r.err == nil {
-				discard(r.value)
-			}
-		}()
-		return nil, fmt.Errorf("%w: %w", session.ErrNotConnected, ctx.Err())
+		return nil, session.NotConnected(ctx.Err())
 	}
 }
 
 func (c *Subscriber) startEpoch(ctx context.Context, on *session.Session) (*epoch, error) {
-	ep, err := callOrDiscard(ctx, func() (*epoch, error) {
+	ep, err := callOrDiscard(ctx, &c.open.setups, func() (*epoch, error) {
 		done, err := on.AcquireStartSlot(ctx)
 		if err != nil {
 			return nil, err
@@ -73,7 +75,7 @@ func (c *Subscriber) startEpoch(ctx context.Context, on *session.Session) (*epoc
 }
 
 func (c *Subscriber) declareAndSubscribe(ctx context.Context, on *session.Session) (ep *epoch, err error) {
-	setupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.config.SetupTimeout)
+	setupCtx, cancel := context.WithTimeout(session.Detach(ctx), c.config.SetupTimeout)
 	defer cancel()
 	info, err := c.config.Declare(setupCtx, on)
 	if err != nil {
@@ -100,8 +102,8 @@ func (c *Subscriber) declareAndSubscribe(ctx context.Context, on *session.Sessio
 }
 
 func (c *Subscriber) subscribe(ctx context.Context, ep *epoch) (*subscription, error) {
-	s, err := callOrDiscard(ctx, func() (*subscription, error) {
-		setupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.config.SetupTimeout)
+	s, err := callOrDiscard(ctx, &c.open.setups, func() (*subscription, error) {
+		setupCtx, cancel := context.WithTimeout(session.Detach(ctx), c.config.SetupTimeout)
 		defer cancel()
 		return c.openSubscription(ctx, setupCtx, ep)
 	}, (*subscription).close)
@@ -121,6 +123,7 @@ func (c *Subscriber) openSubscription(ctx, setupCtx context.Context, ep *epoch) 
 	if err := ep.session.Call(setupCtx, func() error { return s.open(ctx, ep.session, &c.config) }); err != nil {
 		return nil, session.Explain(err)
 	}
+	c.open.add(s)
 	// A classic queue can work on a node without a majority, and a reconnect could delete it.
 	classic := ep.queueInfo.Classic || ep.queueInfo.Ephemeral
 	unregister := ep.session.KeepWhile(func() bool { return classic || c.inProgress.Load() > 0 })
@@ -135,7 +138,7 @@ func (c *Subscriber) runEpoch(ctx, untilRejoin context.Context, ep *epoch, start
 	epochCtx, end := context.WithCancel(ctx)
 	defer end()
 	if !c.config.Passive {
-		c.renewing.Go(func() { c.config.KeepBound(epochCtx, ep.session) })
+		c.open.setups.Go(func() { c.config.KeepBound(epochCtx, ep.session) })
 	}
 	switch {
 	case !await.Signal(ctx, start):

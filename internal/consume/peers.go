@@ -149,7 +149,8 @@ func (p *peerCounter) join(on *session.Session) (*membership, error) {
 func callWithCountTimeout[T any](ctx context.Context, call func() (*T, error), discard func(*T)) (*T, error) {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
-	value, err := callOrDiscard(ctx, call, discard)
+	var calls sync.WaitGroup // a shutdown need not wait for a count
+	value, err := callOrDiscard(ctx, &calls, call, discard)
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = errCountUnavailable
 	}

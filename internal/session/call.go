@@ -52,12 +52,34 @@ func callKindOf(ctx context.Context) CallKind {
 	}
 }
 
+type callerKey struct{}
+
+// Detach returns a context that does not end with ctx, because that would drop a session that others
+// share. When ctx ends, a call in flight goes on, but later ones fail as if the session had ended.
+func Detach(ctx context.Context) context.Context {
+	return context.WithValue(context.WithoutCancel(ctx), callerKey{}, ctx)
+}
+
+// Uninterrupted returns a context whose calls begin even after the context that was passed to Detach
+// has ended. Use it for the calls that complete a change.
+func Uninterrupted(ctx context.Context) context.Context {
+	return context.WithValue(ctx, callerKey{}, nil)
+}
+
+// callerErr returns an error if ctx comes from Detach, and the original context has ended.
+func callerErr(ctx context.Context) error {
+	if caller, ok := ctx.Value(callerKey{}).(context.Context); ok && caller.Err() != nil {
+		return NotConnected(caller.Err())
+	}
+	return nil
+}
+
 type backgroundKey struct{}
 
-// InBackground returns a context that never ends, for calls that must not interrupt other work. If
-// such a call gets no answer, it ends the session only once the session is [Session.Idle].
+// InBackground is like Detach, for calls that must not interrupt other work. If such a call gets no
+// answer, it ends the session only once the session is [Session.Idle].
 func InBackground(ctx context.Context) context.Context {
-	return context.WithValue(context.WithoutCancel(ctx), backgroundKey{}, true)
+	return context.WithValue(Detach(ctx), backgroundKey{}, true)
 }
 
 // ExplainTimeout adds the timeout's cause to err if any call on this session has timed out. A
@@ -109,6 +131,10 @@ func (s *Session) withChannel(ctx context.Context, f func(*pooledChannel) error)
 	return s.Call(ctx, func() error {
 		ch, err := s.getChannel()
 		if err != nil {
+			return err
+		}
+		if err := callerErr(ctx); err != nil { // only now, because opening a channel takes time
+			s.putIdleChannel(ch)
 			return err
 		}
 		return f(ch)

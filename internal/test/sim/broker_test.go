@@ -86,6 +86,8 @@ type binding struct {
 	toQueue          bool
 }
 
+func (b binding) leadsTo(queue string) bool { return b.toQueue && b.destination == queue }
+
 type queue struct {
 	name      string
 	kind      ladder.QueueType
@@ -152,6 +154,24 @@ func (b *broker) declareQueue(name string, arguments amqp.Table) {
 	if b.queues[name] == nil {
 		kind, _ := arguments["x-queue-type"].(string)
 		b.queues[name] = &queue{name: name, kind: cmp.Or(ladder.QueueType(kind), ladder.Classic), arguments: arguments}
+	}
+}
+
+// countBindings returns the number of bindings that lead to a queue.
+func (b *broker) countBindings(queue string) (n int) {
+	for _, e := range b.exchanges {
+		for _, bound := range e.bindings {
+			if bound.leadsTo(queue) {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+func (b *broker) unbindQueue(queue string) {
+	for _, e := range b.exchanges {
+		e.bindings = slices.DeleteFunc(e.bindings, func(bound binding) bool { return bound.leadsTo(queue) })
 	}
 }
 

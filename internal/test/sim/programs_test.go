@@ -170,6 +170,23 @@ func (s *simulation) startConsumer(name string, passive bool) (stop func()) {
 	}
 }
 
+// startNeighbour starts the consumer of an idle queue, which keeps a Connection open.
+func (s *simulation) startNeighbour(c *ladder.Connection) (stop func()) {
+	neighbour, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: c, Queue: "idle"})
+	require.NoError(s.t, err)
+	ctx, cancel := context.WithCancel(s.t.Context())
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		s.checkStop("a neighbour", neighbour.Run(ctx, func(context.Context, *ladder.Delivery) error { return nil }))
+	}()
+	s.await(neighbour.Ready(), "a neighbour to start")
+	return func() {
+		cancel()
+		s.await(ended, "a neighbour to stop")
+	}
+}
+
 func (s *simulation) checkStop(name string, err error) {
 	if err != nil {
 		s.failf("%s stopped with an error: %v", name, err)
