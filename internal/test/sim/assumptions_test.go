@@ -37,6 +37,7 @@ var assumptions = []struct{ behaviour, test string }{
 	{"a message that matches no binding goes to the alternate exchange", "TestReplayParked"},
 	{"the messages of one channel are stored in their order", "TestBatchKeepsItsOrder"},
 	{"an unroutable mandatory message is returned before its confirm", "TestPublishReturned"},
+	{"of two messages in flight, either can be the one without a route", "TestMessagesWithOneIDSurviveARouteThatComesAndGoes"},
 	{"the default exchange returns a message for a deleted queue", "TestFailedQueueIsDeclaredAgain"},
 	{"a full queue nacks a message, and does not store it", "TestPublishNacked"},
 	{"a queue that does not answer holds up no confirm of another queue", "TestDeadNeighbourDoesNotStopTheConnection"},
@@ -53,6 +54,7 @@ var assumptions = []struct{ behaviour, test string }{
 	{"the oldest consumer is the single active one until it cancels", "TestBrokerActivatesTheNextConsumerAtACancel"},
 	{"a nack and a closed channel requeue to the front", "TestBrokerRequeuesToTheFrontAndCountsDeliveries"},
 	{"a quorum queue counts a closed channel, and before 4.3 a nack", "TestBrokerRequeuesToTheFrontAndCountsDeliveries"},
+	{"the broker takes messages back by a cancel, or by closing their channel", "TestFaultConsumerTimeoutOfTheBroker"},
 	{"a lost connection requeues its messages", "TestConsumerLosesItsConnection"},
 	{"channel.flow is answered after earlier acknowledgements", "TestConsumerStopsAfterItsAcknowledgements"},
 }

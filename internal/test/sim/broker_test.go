@@ -49,8 +49,9 @@ type broker struct {
 	down, nacking, failedQueueFull period
 	refusingBindings, writesHang   period
 	storeBusy, diskBusy            period
+	alarm                          period
 	routesFlap                     period // every other publish of a channel finds no route
-	cutBeforeStore, cutAfterStore  int // the number of coming publishes that lose their connection
+	cutBeforeStore, cutAfterStore  int    // the number of coming publishes that lose their connection
 }
 
 // A load counts what calls cost the broker.
@@ -128,9 +129,10 @@ type queued struct {
 
 type delivery struct {
 	*queued
-	number uint64 // unique among all channels
-	tag    uint64
-	sent   time.Time
+	number   uint64 // unique among all channels
+	tag      uint64
+	sent     time.Time
+	consumer *client
 }
 
 func (d *delivery) String() string { return fmt.Sprintf("%s (delivery %d)", d.body, d.number) }

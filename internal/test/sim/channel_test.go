@@ -32,6 +32,7 @@ type channel struct {
 	prefetch    int // 0 means no limit
 	lastTag     uint64
 	unacked     []*delivery
+	takenBack   bool // acknowledgements can still be on their way
 
 	confirming bool
 	credit     credit
@@ -46,7 +47,7 @@ func (ch *channel) String() string {
 func (ch *channel) receive(f frame) {
 	d := decoder(f.payload)
 	switch {
-	case ch.hanging:
+	case ch.hanging, ch.connection.failed:
 	case len(ch.unread) > 0:
 		ch.unread = append(ch.unread, f)
 	case f.kind == frameMethod:
@@ -66,14 +67,12 @@ func (ch *channel) receive(f frame) {
 	case f.kind == frameBody && string(d) == closesChannel:
 		ch.refusef(amqp.PreconditionFailed, "PRECONDITION_FAILED - invalid message")
 	case f.kind == frameBody && string(d) == closesConnection:
-		for _, other := range ch.connection.channels {
-			other.close()
-		}
-		ch.connection.channel(0).send(connectionClose, uint16(amqp.InternalError), "INTERNAL_ERROR", ch.current)
+		ch.connection.fail(ch.current)
 	case f.kind == frameBody: // each body fits into one frame
 		ch.incoming.body = string(d)
 		if !ch.connection.isCutOff() {
 			ch.broker.accept(ch.incoming)
+			ch.connection.blockDuringAlarm()
 		}
 	}
 }
@@ -227,6 +226,7 @@ func (ch *channel) bind(d *decoder, reply method) {
 	if !ch.requireExchange(source) || !requireDestination(destination) {
 		return
 	}
+	ch.broker.checker.bound(ch, added)
 	if e := ch.broker.exchanges[source]; !slices.Contains(e.bindings, added) {
 		e.bindings = append(e.bindings, added)
 	}
@@ -287,6 +287,7 @@ func (ch *channel) consume(d *decoder) {
 		return
 	}
 	ch.broker.history.addf("%v subscribes to %s with prefetch %d", ch, name, ch.prefetch)
+	ch.broker.checker.subscribed(ch, q)
 	ch.queue, ch.consumerTag, ch.noAck = q, tag, options.has(consumeNoAck)
 	q.consumers = append(q.consumers, ch)
 	ch.send(basicConsumeOK, tag)
@@ -320,7 +321,7 @@ func (ch *channel) deliver(m *queued) {
 	b := ch.broker
 	b.delivered++
 	ch.lastTag++
-	d := &delivery{queued: m, number: b.delivered, tag: ch.lastTag, sent: time.Now()}
+	d := &delivery{queued: m, number: b.delivered, tag: ch.lastTag, sent: time.Now(), consumer: ch.connection.client}
 	b.history.addf("%v goes to %v", d, ch)
 	b.checker.delivered(d)
 	content := m.message
@@ -341,7 +342,9 @@ func (ch *channel) settle(d *decoder) {
 	tag, options := d.longLong(), d.flags()
 	last := slices.IndexFunc(ch.unacked, func(d *delivery) bool { return d.tag == tag })
 	if last < 0 {
-		ch.broker.history.failf("%v settled the tag %d, which it does not have", ch, tag)
+		if !ch.takenBack {
+			ch.broker.history.failf("%v settled the tag %d, which it does not have", ch, tag)
+		}
 		return
 	}
 	first := last
@@ -361,6 +364,10 @@ func (ch *channel) settle(d *decoder) {
 func (ch *channel) close() {
 	ch.closed = true
 	ch.cancel()
+	ch.requeueAll()
+}
+
+func (ch *channel) requeueAll() {
 	for _, d := range ch.unacked {
 		ch.broker.requeue(d, byClose)
 	}

@@ -107,7 +107,7 @@ func (c *checker) keyCallEnded(consumer *client, d *deliveryState, r result, wai
 		k.availableAt = time.Now()
 		return
 	}
-	if probed {
+	if probed && d.requeuedAt.IsZero() { // see keyWait.active
 		d.unavailable = 0 // a failed probe uses no attempt
 		k.probeInterval = min(2*k.probeInterval, lastProbeInterval)
 		wait = max(wait, k.probeInterval)
@@ -171,7 +171,7 @@ func (c *checker) checkStaysSubscribed(ch *channel) {
 func (c *checker) checkIdleTime(d *deliveryState) {
 	s := c.scenario
 	// With a slow broker, a consumer that runs no handler can be busy with deferrals.
-	if s.has(pause, consumerRestart) || s.has(brokerEvents...) || s.confirmDelay > promptly {
+	if s.has(pause) || s.has(stopEvents...) || s.has(brokerEvents...) || s.confirmDelay > promptly {
 		return
 	}
 	for _, n := range c.running {

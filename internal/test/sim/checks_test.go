@@ -1,6 +1,8 @@
 package sim_test
 
 import (
+	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -20,8 +22,6 @@ const (
 	pauseLimit = 50 * time.Second
 	// A connection that has waited this long without any confirm is replaced.
 	silenceLimit = 10 * time.Second
-	// A consumer that stops waits this long for the confirms of its retries.
-	republishLimit = 18 * time.Second
 )
 
 // headerFailed marks a message that waits in the ladder, because the failed queue has refused it.
@@ -51,7 +51,7 @@ type messageState struct {
 	stored      bool
 	confirmed   bool
 	safeToRetry bool // as the publisher has reported
-	mayRepeat   bool // the confirm of a copy has missed silenceLimit or republishLimit
+	mayRepeat   bool // the confirm of a copy has missed silenceLimit, or a stop has given up on it
 	handled     int
 	failed      int // arrivals in the failed queue
 }
@@ -122,10 +122,11 @@ func (c *checker) publishing(m plannedMessage) {
 func (c *checker) published(name string, err error) {
 	m := c.messages[name]
 	m.safeToRetry = err != nil && ladder.SafeToRetry(err)
-	recoversInTime := !c.scenario.has(nacks, brokerRestart, writesHang) && c.scenario.confirmDelay == promptly
+	recoversInTime := !c.scenario.has(nacks, brokerRestart, writesHang, alarm, routesFlap) && c.scenario.confirmDelay == promptly
 	switch {
 	case err == nil && !m.confirmed:
 		c.lostOrEarlyf("the publish of %s returned nil, but the broker has not confirmed it", name)
+	case c.scenario.publishDeadline > 0 && errors.Is(err, context.DeadlineExceeded):
 	case err != nil && (recoversInTime || !c.scenario.has(brokerEvents...)):
 		c.history.failf("the publish of %s failed, although no fault lasted: %v", name, err)
 	}
@@ -136,8 +137,7 @@ func (c *checker) published(name string, err error) {
 // storing allows a duplicate if the broker is so slow that the sender has rightly given up. silence
 // is how long the message has waited since the last answer on its connection.
 func (c *checker) storing(p publish, silence time.Duration) {
-	sender := p.channel.connection.client
-	stopIsOverdue := sender.stopping && time.Since(sender.stopBegan) >= republishLimit
+	stopIsOverdue := c.scenario.hasGivenUp(p.channel.connection.client)
 	if m := c.messages[p.body]; m != nil && (silence >= silenceLimit || stopIsOverdue) {
 		m.mayRepeat = true
 	}
@@ -188,10 +188,17 @@ func (c *checker) acknowledged(d *delivery) {
 
 func (c *checker) requeued(d *delivery) {
 	c.deliveries[d.number].requeuedAt = time.Now()
+	if c.scenario.hasGivenUp(d.consumer) {
+		c.messages[d.body].mayRepeat = true
+	}
 	// Holding back and a rate limit must not raise the delivery count. A stop or a pause may raise
 	// it once per consumer. So may hanging writes, because an idle consumer then leaves its node.
 	s := c.scenario
-	limit := s.count(networkCut, brokerRestart) + s.count(consumerRestart, pause, writesHang)*s.replicas
+	limit := s.count(networkCut, brokerRestart) + s.count(takeBackEvents...)
+	limit += (s.count(stopEvents...) + s.count(pause, writesHang)) * s.replicas
+	if s.shutdownTimeout > 0 { // at the timeout, a message can pass through two closing subscriptions
+		limit += s.count(stopEvents...)
+	}
 	if d.deliveryCount > limit {
 		c.history.failf("%v has a delivery count of %d, but the events explain only %d", d, d.deliveryCount, limit)
 	}
@@ -199,14 +206,18 @@ func (c *checker) requeued(d *delivery) {
 }
 
 func (c *checker) checkConsumerTimeout(d *delivery) {
-	// A consumer keeps a message for as long as the broker does not take its copy.
-	if waited := time.Since(d.sent); waited > consumerTimeout && !c.scenario.has(brokerEvents...) {
+	waitsForCopy := c.scenario.has(brokerEvents...)                    // until the broker takes it
+	waitsInTurn := c.scenario.deliveryLimit > 0 && d.deliveryCount > 0 // it may be a poison message
+	if waited := time.Since(d.sent); waited > consumerTimeout && !waitsForCopy && !waitsInTurn {
 		c.history.failf("%v was unacknowledged for %v", d, waited)
 	}
 }
 
 func (c *checker) cancelled(ch *channel, q *queue) {
 	if q.name != workQueue || ch.connection.closed || ch.connection.client.stopping {
+		return
+	}
+	if c.scenario.has(takeBackEvents...) {
 		return
 	}
 	if c.scenario.has(writesHang) && slices.ContainsFunc(q.consumers, func(other *channel) bool {
@@ -286,11 +297,13 @@ func (c *checker) checkConcurrency(consumer *client) {
 	if n := c.running[consumer]; n > s.concurrency {
 		c.history.failf("%s runs %d handlers at once", consumer.name, n)
 	}
-	if !s.singleActive || s.has(networkCut, brokerRestart) {
+	neighbourTimesOut := s.neighbour && s.has(writesHang) // its start then ends the shared connection
+	losesChannels := s.has(networkCut, brokerRestart) || s.has(takeBackEvents...) || neighbourTimesOut
+	if !s.singleActive || losesChannels {
 		return
 	}
 	for other, n := range c.running {
-		if other != consumer && n > 0 {
+		if other != consumer && n > 0 && !s.hasGivenUp(other) {
 			c.history.failf("the handlers of the single active consumers %s and %s overlap", consumer.name, other.name)
 		}
 	}

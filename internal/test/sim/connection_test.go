@@ -20,8 +20,9 @@ type client struct {
 	name      string
 	stopping  bool // its orderly stop has begun
 	stopBegan time.Time
-	onlyNode  string // if set, the client can dial no other node
-	readRate  int    // if set, the bytes that reach the client in a second
+	stopEnded time.Time // when Run returned
+	onlyNode  string    // if set, the client can dial no other node
+	readRate  int       // if set, the bytes that reach the client in a second
 }
 
 type connection struct {
@@ -37,6 +38,8 @@ type connection struct {
 	expired  bool       // the login may no longer publish or bind
 	changed  *sync.Cond // of unsent and closed
 	closed   bool
+	failed   bool // the broker has sent connection.close
+	blocked  bool // by an alarm
 }
 
 // dialer returns the function with which a client connects. It opens no real socket.

@@ -32,7 +32,7 @@ func (c *connection) hasCredit() bool {
 
 // readOn passes the unread frames to their channels, as far as the credit lasts.
 func (c *connection) readOn() {
-	for len(c.unread) > 0 && !c.closed && c.hasCredit() {
+	for len(c.unread) > 0 && !c.closed && !c.blocked && c.hasCredit() {
 		f := c.unread[0]
 		c.unread = c.unread[1:]
 		c.channel(f.channel).receive(f)

@@ -53,12 +53,22 @@ func (s *simulation) publish(p *ladder.Publisher, batch []plannedMessage) {
 	messages := make([]ladder.Message, len(batch))
 	s.broker.update(func() {
 		for i, m := range batch {
-			messages[i] = ladder.Message{Destination: workQueue, Delay: m.delay, Publishing: amqp.Publishing{Body: []byte(m.name)}}
+			content := amqp.Publishing{MessageId: s.messageID(m.name), Body: []byte(m.name)}
+			messages[i] = ladder.Message{Destination: workQueue, Delay: m.delay, Publishing: content}
 			s.history.addf("%s is given to the publisher with a delay of %v", m.name, m.delay)
 			s.checker.publishing(m)
 		}
 	})
-	errs := send(s.t.Context(), p, messages)
+	ctx := s.t.Context()
+	if s.publishDeadline > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, s.publishDeadline)
+		defer cancel()
+	}
+	errs := send(ctx, p, messages)
+	if deadline, ok := ctx.Deadline(); ok && isPast(deadline) {
+		s.failf("a publish has outlasted its deadline by %v", time.Since(deadline))
+	}
 	s.broker.update(func() {
 		for i, m := range batch {
 			s.history.addf("%s: the publisher returns %v", m.name, errs[i])
@@ -84,7 +94,7 @@ func send(ctx context.Context, p *ladder.Publisher, messages []ladder.Message, o
 func (s *simulation) consumerConfig(from *client, passive bool) ladder.ConsumerConfig {
 	config := ladder.ConsumerConfig{
 		Connection: s.connect(from), Queue: workQueue, Passive: passive,
-		Concurrency: s.concurrency, Retry: ladder.FixedSteps(retryDelays[:]),
+		Concurrency: s.concurrency, Retry: ladder.FixedSteps(retryDelays[:]), ShutdownTimeout: s.shutdownTimeout,
 	}
 	if s.rateInterval > 0 {
 		config.RateLimit = ladder.Rate{Messages: 1, Per: s.rateInterval}
@@ -148,18 +158,35 @@ func (holdObserver) HoldBackEnded(ladder.HoldBackEvent) {}
 
 // startConsumer returns when the consumer is ready.
 func (s *simulation) startConsumer(name string, passive bool) (stop func()) {
+	c, stop := s.runConsumer(name, passive)
+	s.await(c.Ready(), name+" to start")
+	return stop
+}
+
+// runConsumer does not wait for the consumer to be ready.
+func (s *simulation) runConsumer(name string, passive bool) (_ *ladder.Consumer, stop func()) {
 	from := &client{name: name}
-	c, err := ladder.NewConsumer(s.ladder, s.consumerConfig(from, passive))
+	config := s.consumerConfig(from, passive)
+	if s.neighbour {
+		s.neighbourStops = append(s.neighbourStops, s.startNeighbour(config.Connection))
+	}
+	c, err := ladder.NewConsumer(s.ladder, config)
 	require.NoError(s.t, err)
 	ctx, cancel := context.WithCancel(s.t.Context())
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		s.checkStop(name, c.Run(ctx, s.handler(from)))
-		s.broker.update(func() { s.checker.consumerStopped(from) })
+		err := c.Run(ctx, s.handler(from))
+		s.broker.update(func() {
+			s.history.addf("%s has stopped with %v", name, err)
+			from.stopEnded = time.Now()
+			s.checker.runReturned(from, err, isClosed(c.Ready()))
+			s.checker.consumerStopped(from)
+		})
+		// On the virtual clock, all that Run has sent reaches the broker within the same instant.
+		s.broker.after(time.Nanosecond, func() { s.checker.checkNothingIsOpen(s.broker, from) })
 	}()
-	s.await(c.Ready(), name+" to start")
-	return func() {
+	return c, func() {
 		s.broker.update(func() {
 			s.history.addf("%s begins to stop", name)
 			from.stopping = true
@@ -167,6 +194,15 @@ func (s *simulation) startConsumer(name string, passive bool) (stop func()) {
 		})
 		cancel()
 		s.await(ended, name+" to stop")
+	}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
 	}
 }
 
@@ -200,6 +236,11 @@ func (s *simulation) handler(consumer *client) ladder.Handler {
 			s.history.addf("%s (delivery %d) starts attempt %d in %s", m.name, number, d.Attempt, consumer.name)
 			s.checker.handlerStarted(consumer, d)
 		})
+		if s.deafHandlers {
+			var cancel context.CancelFunc
+			ctx, cancel = keepOnlyDeadline(ctx)
+			defer cancel()
+		}
 		_ = await.Sleep(ctx, m.handlerTime) // nextResult looks at ctx
 		var hang time.Duration
 		s.broker.update(func() { hang = s.troubles[m.key].hang.remaining() })
@@ -217,6 +258,14 @@ func (s *simulation) handler(consumer *client) ladder.Handler {
 		s.checker.handlerEnded(consumer, number, r, wait)
 		return handlerError(ctx, r, wait)
 	}
+}
+
+// keepOnlyDeadline returns a context that ends only with the deadline of ctx, if there is one.
+func keepOnlyDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	if deadline, ok := ctx.Deadline(); ok {
+		return context.WithDeadline(context.WithoutCancel(ctx), deadline)
+	}
+	return context.WithCancel(context.WithoutCancel(ctx))
 }
 
 func (s *simulation) nextResult(ctx context.Context, m plannedMessage) (r result, wait time.Duration) {

@@ -2,6 +2,7 @@ package sim_test
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -28,6 +29,8 @@ type simulation struct {
 	t      *testing.T
 	ladder *ladder.Ladder
 	stops  []func() // by replica
+
+	neighbourStops []func()
 
 	mu                        sync.Mutex // guards the following, with all that they point to
 	broker                    *broker
@@ -76,12 +79,15 @@ func simulate(t *testing.T, sc *scenario, h *history) *checker {
 			s.stops[e.replica]()
 			s.stops[e.replica] = s.startReplica(e.replica)
 		}
+		if e.kind == interruptedStart {
+			s.interruptStart(e.length)
+		}
 	}
 	s.await(published, "the publisher")
 	for !s.finish() {
 		time.Sleep(pollInterval)
 	}
-	for _, stop := range s.stops {
+	for _, stop := range slices.Concat(s.stops, s.neighbourStops) {
 		stop()
 	}
 	time.Sleep(stallLimit) // synctest reports the goroutines that remain after that
@@ -90,6 +96,15 @@ func simulate(t *testing.T, sc *scenario, h *history) *checker {
 
 func (s *simulation) startReplica(i int) (stop func()) {
 	return s.startConsumer(fmt.Sprint("consumer ", i), s.passive)
+}
+
+// interruptStart runs a further consumer for a time that is usually too short for its bindings.
+func (s *simulation) interruptStart(after time.Duration) {
+	_, stop := s.runConsumer("further consumer", s.passive)
+	s.broker.update(func() { s.broker.bindDelay = slowBinding })
+	time.Sleep(after)
+	stop()
+	s.broker.update(func() { s.broker.bindDelay = 0 })
 }
 
 // apply begins an event. It needs the lock.
@@ -108,7 +123,23 @@ func (s *simulation) apply(e event) {
 		s.troubles[e.key].hang.extend(e.length)
 	case pause:
 		s.pauseQueue(e.length)
-	case consumerRestart: // it waits, so the caller does it without the lock
+	case consumerRestart, interruptedStart: // they wait, so the caller runs them without the lock
+	case consumersCancel:
+		for _, ch := range b.workChannels() {
+			ch.takeBack()
+		}
+	case channelsClose:
+		for _, ch := range b.workChannels() {
+			ch.refusef(amqp.PreconditionFailed, "PRECONDITION_FAILED - delivery acknowledgement timed out")
+		}
+	case internalError:
+		for _, ch := range b.workChannels() {
+			ch.connection.fail(0)
+		}
+	case alarm:
+		b.alarm.extend(e.length)
+	case routesFlap:
+		b.routesFlap.extend(e.length)
 	case networkCut:
 		b.cutConnections()
 	case cutBeforeStore:

@@ -17,7 +17,7 @@ const (
 	levels       = 7 // of one second, which is enough for the longest event
 	messageCount = 60
 	longestEvent = 100 * time.Second
-	maxEvents    = 3 // besides those of addBrokerFault, addKeys and addSharedOutage
+	maxEvents    = 3 // besides those that the methods of scenario add
 	maxEventGap  = 20 * time.Second
 	maxAttempts  = len(retryDelays) + 1
 	promptly     = time.Millisecond // the confirm delay of a broker that is not slow
@@ -31,6 +31,8 @@ var retryDelays = [...]time.Duration{1500 * time.Millisecond, 3 * time.Second, 6
 
 // A scenario is everything that a seed decides.
 type scenario struct {
+	surroundings
+
 	version               string
 	confirmDelay          time.Duration
 	storeTime             time.Duration
@@ -101,7 +103,9 @@ const (
 var (
 	consumerEvents = []eventKind{outage, throttling, pause, consumerRestart}
 	keyEvents      = []eventKind{keyOutage, keyThrottling, keyHang}
-	brokerEvents   = []eventKind{networkCut, cutBeforeStore, cutAfterStore, brokerRestart, nacks, failedQueueFull, failedQueueDelete}
+	stopEvents     = []eventKind{consumerRestart, interruptedStart}
+	brokerEvents   = slices.Concat(commonFaults, rareFaults)
+	commonFaults   = []eventKind{networkCut, cutBeforeStore, cutAfterStore, brokerRestart, nacks, failedQueueFull, failedQueueDelete}
 )
 
 type event struct {
@@ -130,6 +134,13 @@ func upTo(r *rand.Rand, limit time.Duration) time.Duration {
 }
 
 func newScenario(seed int) *scenario {
+	s := newPlainScenario(seed)
+	s.addSurroundings(seed)
+	return s
+}
+
+// newPlainScenario returns a scenario with the usual surroundings.
+func newPlainScenario(seed int) *scenario {
 	r := rand.New(rand.NewPCG(uint64(seed), 0))
 	s := &scenario{
 		version:      pick(r, oldVersion, newVersion),
@@ -152,7 +163,7 @@ func newScenario(seed int) *scenario {
 	// Half of the brokers work without faults, because several promises hold only then.
 	kinds := consumerEvents
 	if oneIn(r, 2) {
-		kinds = slices.Concat(consumerEvents, brokerEvents)
+		kinds = slices.Concat(consumerEvents, commonFaults)
 		s.confirmDelay = pick(r, promptly, 300*time.Millisecond, 3*time.Second)
 		s.failingHandlers = true
 		s.addBrokerFault(r)
@@ -230,8 +241,10 @@ func (s *scenario) addKeys(r *rand.Rand) {
 
 func (s *scenario) hasKeys() bool { return len(s.keys) > 0 }
 
-func (s *scenario) planned(name string) plannedMessage {
-	return s.messages[slices.IndexFunc(s.messages, func(m plannedMessage) bool { return m.name == name })]
+func (s *scenario) planned(name string) plannedMessage { return s.messages[s.indexOf(name)] }
+
+func (s *scenario) indexOf(name string) int {
+	return slices.IndexFunc(s.messages, func(m plannedMessage) bool { return m.name == name })
 }
 
 // addBrokerFault favours three cases that independent events would rarely produce.
@@ -257,7 +270,7 @@ func (s *scenario) addBrokerFault(r *rand.Rand) {
 		)
 		return
 	}
-	s.addEvent(r, brokerEvents)
+	s.addEvent(r, commonFaults)
 }
 
 func (s *scenario) addEvent(r *rand.Rand, kinds []eventKind) {
@@ -306,7 +319,7 @@ func (s *scenario) count(kinds ...eventKind) (n int) {
 func (s *scenario) has(kinds ...eventKind) bool { return s.count(kinds...) > 0 }
 
 // consumerRuns returns how many consumers start in all.
-func (s *scenario) consumerRuns() int { return s.replicas + s.count(consumerRestart) }
+func (s *scenario) consumerRuns() int { return s.replicas + s.count(stopEvents...) }
 
 func (s *scenario) String() string {
 	var text strings.Builder
@@ -315,6 +328,7 @@ func (s *scenario) String() string {
 	fmt.Fprintf(&text, "  consumers: %d, passive %t, concurrency %d, rate interval %v\n", s.replicas, s.passive, s.concurrency, s.rateInterval)
 	fmt.Fprintf(&text, "  handlers:  about %v, failing %t\n", s.handlerTime, s.failingHandlers)
 	fmt.Fprintf(&text, "  publisher: %d messages, %d every %v, delays up to %v\n", len(s.messages), s.batchSize, s.publishGap, s.maxDelay)
+	fmt.Fprintf(&text, "  programs:  %s\n", s.describe())
 	if s.hasKeys() {
 		fmt.Fprintf(&text, "  keys:      %d, prefetch %d, delivery limit %d, a timeout returns %s\n", len(s.keys), s.prefetch, s.deliveryLimit, s.timeoutResult)
 	}

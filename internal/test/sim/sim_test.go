@@ -9,9 +9,9 @@
 // A seed does not decide the order of goroutines or the library's jitter, so it can take several
 // runs to repeat a failure.
 //
-// scenario_test.go draws a scenario, run_test.go runs it, and checks_test.go has the invariants.
-// checks_keys_test.go adds those for keys. assumptions_test.go lists what the fake broker assumes
-// about RabbitMQ, and what it leaves out.
+// scenario_test.go and surroundings_test.go draw a scenario, run_test.go runs it, and checks_test.go
+// has the invariants. checks_keys_test.go adds those for keys. assumptions_test.go lists what the
+// fake broker assumes about RabbitMQ, and what it leaves out.
 package sim_test
 
 import (
@@ -41,7 +41,7 @@ func TestSimulation(t *testing.T) {
 		if *onlyKeys && !newScenario(seed).hasKeys() {
 			continue
 		}
-		runSeed(t, seed)
+		runSeed(t, seed, newScenario)
 	}
 }
 
@@ -50,19 +50,19 @@ func TestSimulation(t *testing.T) {
 func TestShutdownWithTwoSubscriptions(t *testing.T) {
 	t.Parallel()
 	for _, seed := range []int{3661, 6590, 8410} {
-		require.Regexp(t, `(?s)nacks all messages.*a consumer stops`, newScenario(seed).String(),
+		require.Regexp(t, `(?s)nacks all messages.*a consumer stops`, newPlainScenario(seed).String(),
 			"the seed has another scenario now: find one like the comment describes")
 		for range 5 {
-			runSeed(t, seed)
+			runSeed(t, seed, newPlainScenario)
 		}
 	}
 }
 
-func runSeed(t *testing.T, seed int) {
+func runSeed(t *testing.T, seed int, draw func(seed int) *scenario) {
 	t.Helper()
 	t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 		t.Parallel()
-		s, h := newScenario(seed), new(history)
+		s, h := draw(seed), new(history)
 		defer report(t, seed, s, h)
 		assert.NotPanics(t, func() {
 			synctest.Test(t, func(t *testing.T) { simulate(t, s, h) })

@@ -1,0 +1,52 @@
+package sim_test
+
+import (
+	"maps"
+	"slices"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// This file has the faults in which the fake broker speaks first.
+
+// workChannels returns the channels that consume the work queue.
+func (b *broker) workChannels() []*channel { return slices.Clone(b.queues[workQueue].consumers) }
+
+// takeBack cancels the channel's consumer, and requeues its messages. The channel stays open.
+func (ch *channel) takeBack() {
+	ch.send(basicCancel, ch.consumerTag, true)
+	ch.cancel()
+	ch.requeueAll()
+	ch.takenBack = true
+}
+
+// fail closes the connection with an internal error.
+func (c *connection) fail(during method) {
+	if c.failed {
+		return
+	}
+	c.failed = true
+	for _, id := range slices.Sorted(maps.Keys(c.channels)) {
+		c.channels[id].close()
+	}
+	c.channel(0).send(connectionClose, uint16(amqp.InternalError), "INTERNAL_ERROR", during)
+}
+
+// blockDuringAlarm stops reading from a connection that has just published.
+func (c *connection) blockDuringAlarm() {
+	if c.broker.alarm.active() && !c.blocked {
+		c.blocked = true
+		c.channel(0).send(connectionBlocked, "low on memory")
+		c.unblockAfterAlarm()
+	}
+}
+
+func (c *connection) unblockAfterAlarm() {
+	if b := c.broker; b.alarm.active() {
+		b.after(b.alarm.remaining(), c.unblockAfterAlarm) // another alarm can last longer
+		return
+	}
+	c.blocked = false
+	c.channel(0).send(connectionUnblocked)
+	c.readOn()
+}
