@@ -82,7 +82,7 @@ func (o *Operator) Backlogs(ctx context.Context, age time.Duration, queues ...st
 			list(short, pattern, rateWindow+rateSampleInterval, rateSampleInterval),
 		)
 	}
-	if err := broker.Concurrently(calls); err != nil {
+	if err := o.client.Concurrently(calls); err != nil {
 		return nil, err
 	}
 	all := map[string]Backlog{}

@@ -153,6 +153,13 @@ func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery)
 	err = o.readQueue(ctx, queue, &read, func(r *reader.Reader) error {
 		r.ReadOnly = true
 		defer func() { result.Unread = max(r.Length-result.Read, 0) }()
+		show := func(raw amqp.Delivery) (more bool) {
+			// Read almost nothing while f runs, or a slow f would let all prefetched messages gather
+			// in memory.
+			lift := r.Session.Throttle(0)
+			defer lift() // after a panic too, or the connection would be slow to close
+			return f(raw)
+		}
 		for more := true; more; {
 			raw, ok, err := r.Next(ctx)
 			if err != nil || !ok {
@@ -164,11 +171,7 @@ func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery)
 			r.Keep(raw)
 			result.Read++
 			raw.Acknowledger = nil
-			// Read almost nothing while f runs, or a slow f would let all prefetched messages gather
-			// in memory.
-			lift := r.Session.Throttle(0)
-			more = f(raw)
-			lift()
+			more = show(raw)
 		}
 		return nil
 	})

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -64,13 +63,12 @@ var errSlowBatch = errors.New("the batch is slow")
 // until the broker answers them or the session ends.
 func countBatch(ctx context.Context, sess *session.Session, queues []string) (counted []amqp.Queue, err error) {
 	answers := make(chan countAnswer, len(queues))
-	var batchErr error // valid once answers is closed
-	go func() {
+	waitForBatch := Start(nil, func() error {
 		defer close(answers)
-		batchErr = sess.PipelineBestEffort(ctx, func(ch *amqp.Channel, _ bool) error {
+		return sess.PipelineBestEffort(ctx, func(ch *amqp.Channel, _ bool) error {
 			return declareTogether(ch, queues, sess.RoundTrip(), answers)
 		})
-	}()
+	})
 	end := time.Now().Add(countBatchTimeout + 2*sess.RoundTrip())
 	for {
 		select {
@@ -79,7 +77,7 @@ func countBatch(ctx context.Context, sess *session.Session, queues []string) (co
 			case !isOpen && time.Now().After(end):
 				return counted, errSlowBatch
 			case !isOpen:
-				return counted, batchErr
+				return counted, waitForBatch()
 			case answer.Messages > 0 || !answer.isLate:
 				counted = append(counted, answer.Queue)
 			}
@@ -115,11 +113,13 @@ func declareTogether(ch *amqp.Channel, queues []string, roundTrip time.Duration,
 // A refusal can close the channel while calls are still being sent. The session drops their frames,
 // which would otherwise make the broker close the connection.
 func Overlap(queues []string, call func(queue string) error) error {
-	errs := make([]error, len(queues))
-	var calls sync.WaitGroup
+	waits := make([]func() error, len(queues))
 	for i, name := range queues {
-		calls.Go(func() { errs[i] = call(name) })
+		waits[i] = Start(nil, func() error { return call(name) })
 	}
-	calls.Wait()
+	errs := make([]error, len(queues))
+	for i, wait := range waits {
+		errs[i] = wait()
+	}
 	return cmp.Or(errs...)
 }

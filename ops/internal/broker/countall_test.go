@@ -96,3 +96,14 @@ func TestCountAllSparesTheLastChannels(t *testing.T) {
 		assert.Equal(t, 7, state.Messages)
 	})
 }
+
+func TestAPanicOfAnOverlappingCallIsItsError(t *testing.T) {
+	t.Parallel()
+	err := broker.Overlap(numbered(3), func(queue string) error {
+		if queue == "1" {
+			panic("a bug")
+		}
+		return nil
+	})
+	assert.ErrorContains(t, err, "panicked")
+}

@@ -29,8 +29,11 @@ func (c *Client) RequireSameCluster(ctx context.Context, api *management.Client)
 	// Connect while the overview is on its way, and stop connecting if the API fails.
 	connecting, stop := context.WithCancel(ctx)
 	defer stop()
-	fetchOverview := sync.OnceValues(func() (management.Overview, error) {
-		overview, err := api.Overview(ctx)
+	fetchOverview := sync.OnceValues(func() (overview management.Overview, err error) {
+		err = callSafely(c.Logger, func() (err error) {
+			overview, err = api.Overview(ctx)
+			return err
+		})
 		if err != nil {
 			stop()
 		}

@@ -70,9 +70,11 @@ func (p *Pool) put(s *session.Session) {
 
 // Close closes the idle sessions. Call it after all operations have ended.
 func (p *Pool) Close(ctx context.Context) {
-	var closing sync.WaitGroup
+	var waits []func() error
 	for s := p.take(); s != nil; s = p.take() {
-		closing.Go(func() { _ = s.Close(ctx) }) // an idle session has nothing to lose
+		waits = append(waits, Start(nil, func() error { return s.Close(ctx) }))
 	}
-	closing.Wait()
+	for _, wait := range waits {
+		_ = wait() // an idle session has nothing to lose
+	}
 }

@@ -60,7 +60,7 @@ func readDeadLetterRoutes(ctx context.Context, client *broker.Client, s *Snapsho
 			return err
 		})
 	}
-	if err := broker.Concurrently(calls); err != nil {
+	if err := client.Concurrently(calls); err != nil {
 		return err
 	}
 	sources, err := fetchBindingsTo(ctx, client, slices.Collect(maps.Keys(routes.Queues)))
@@ -106,7 +106,7 @@ func readDeadLetterTargets(ctx context.Context, client *broker.Client, s *Snapsh
 			return err
 		})
 	}
-	err := broker.Concurrently(calls)
+	err := client.Concurrently(calls)
 	close(missing)
 	s.DeadLetterTargets.Missing = map[string]string{}
 	for target := range missing {

@@ -68,7 +68,7 @@ func readLevelHistories(ctx context.Context, client *broker.Client, s *Snapshot)
 			return err
 		})
 	}
-	return broker.Concurrently(calls)
+	return client.Concurrently(calls)
 }
 
 // findCrashedWorkers finds the nodes that have dead letters but no dead-letter workers. It ignores
@@ -154,7 +154,7 @@ func sampleDeadLetters(ctx context.Context, client *broker.Client, s *Snapshot) 
 		}
 		queues := slices.Collect(maps.Keys(seen))
 		calls := ReadQueueFuncs(ctx, client, s, new(sync.Mutex), queues)
-		if err := broker.Concurrently(calls); err != nil {
+		if err := client.Concurrently(calls); err != nil {
 			return err
 		}
 		for name, earlier := range seen {

@@ -191,7 +191,7 @@ func readBacklogAges(ctx context.Context, client *broker.Client, s *Snapshot, en
 			return err
 		})
 	}
-	return broker.Concurrently(calls)
+	return client.Concurrently(calls)
 }
 
 // backlogAge returns a lower bound of the age of an entry queue's backlog, up to an hour.

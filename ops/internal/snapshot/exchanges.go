@@ -83,7 +83,7 @@ func readExchanges(ctx context.Context, client *broker.Client, s *Snapshot, name
 			return err
 		})
 	}
-	return broker.Concurrently(calls)
+	return client.Concurrently(calls)
 }
 
 // Reachable returns the given exchanges, and all exchanges and queues that they can route to by

@@ -39,7 +39,7 @@ func readQueues(ctx context.Context, client *broker.Client, s *Snapshot, names [
 		// A listing can fail while queues are being declared, and can omit a queue whose node is down.
 		names = broker.MissingFrom(found, names)
 	}
-	return broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), names))
+	return client.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), names))
 }
 
 // listNamedQueues lists the queues that have one of these names.
@@ -57,7 +57,7 @@ func listNamedQueues(ctx context.Context, client *broker.Client, s *Snapshot, na
 			return err
 		}
 	}
-	err := broker.Concurrently(calls)
+	err := client.Concurrently(calls)
 	return slices.DeleteFunc(slices.Concat(listed...), func(q management.Queue) bool {
 		_, isWanted := slices.BinarySearch(names, q.Name)
 		return !isWanted
@@ -137,5 +137,5 @@ func fetchBindings(
 			return err
 		}
 	}
-	return found, broker.Concurrently(calls)
+	return found, client.Concurrently(calls)
 }

@@ -172,7 +172,7 @@ func dropBoundQueues(ctx context.Context, client *broker.Client, queues []manage
 			return err
 		}
 	}
-	if err := broker.Concurrently(calls); err != nil {
+	if err := client.Concurrently(calls); err != nil {
 		return nil, err
 	}
 	return slices.DeleteFunc(queues, func(q management.Queue) bool { return q.Name == "" }), nil

@@ -26,13 +26,16 @@ func (p Policies) Known() bool { return p.Regular != nil }
 
 // ReadPolicies reads the policies and the operator policies.
 func ReadPolicies(ctx context.Context, client *broker.Client, s *Snapshot) error {
-	var operators []management.Policy
-	var operatorsErr error
-	var wg sync.WaitGroup
-	wg.Go(func() { operators, operatorsErr = client.Management.OperatorPolicies(ctx, client.VHost) })
-	policies, err := client.Management.Policies(ctx, client.VHost)
-	wg.Wait()
-	if err := cmp.Or(err, operatorsErr); err != nil {
+	var policies, operators []management.Policy
+	waitForPolicies := broker.Start(client.Logger, func() (err error) {
+		policies, err = client.Management.Policies(ctx, client.VHost)
+		return err
+	})
+	waitForOperators := broker.Start(client.Logger, func() (err error) {
+		operators, err = client.Management.OperatorPolicies(ctx, client.VHost)
+		return err
+	})
+	if err := cmp.Or(waitForPolicies(), waitForOperators()); err != nil {
 		return err
 	}
 	s.Policies.Regular = policy.NewList("policy", policies, s.Broker.Version)
@@ -51,7 +54,7 @@ func ReadSettings(ctx context.Context, client *broker.Client, queues []string) (
 	if err := s.RunSteps(ctx, client, ReadOverview, Optional("policies", ReadPolicies)); err != nil {
 		return nil, err
 	}
-	return s, broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), queues))
+	return s, client.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), queues))
 }
 
 // queuesReportPolicies reports whether the management API shows the policy of each queue. Some

@@ -1,11 +1,16 @@
 package snapshot
 
 import (
+	"log/slog"
+	"net/http/httptest"
+	"net/http/httptrace"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/policy"
 )
@@ -20,4 +25,19 @@ func TestLowestLimitCounts(t *testing.T) {
 		q := management.Queue{Type: "quorum", Arguments: management.Definition{"x-delivery-limit": c[2]}}
 		assert.Equal(t, "3", broker.FormatValue(s.Setting(q, "delivery-limit")), c)
 	}
+}
+
+func TestAPanicOfTheHTTPClientLeavesThePoliciesUnknown(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(nil)
+	t.Cleanup(server.Close)
+	api, err := management.New(management.Config{URL: server.URL})
+	require.NoError(t, err)
+	log := make(brokertest.Log, 10)
+	client := &broker.Client{Management: api, VHost: "/", Logger: slog.New(slog.NewTextHandler(log, nil))}
+	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GetConn: func(string) { panic("a bug") }})
+	s := New()
+	require.ErrorContains(t, ReadPolicies(ctx, client, s), "panicked")
+	assert.False(t, s.Policies.Known())
+	log.WaitFor(t, "OperatorPolicies")
 }

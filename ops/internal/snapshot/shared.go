@@ -94,5 +94,5 @@ func readSharedEntry(ctx context.Context, client *broker.Client, s *Snapshot) er
 	if err := readExchanges(ctx, client, s, []string{name, entry.SharedInput(client.Ladder.String())}); err != nil {
 		return err
 	}
-	return broker.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), []string{name}))
+	return client.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), []string{name}))
 }
