@@ -13,6 +13,7 @@ import (
 	"go.opentelemetry.io/otel/metric"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/safe"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -40,7 +41,8 @@ type InspectionConfig struct {
 	// takes longer, the collection gets the previous values. Defaults to 5 seconds, half of
 	// Prometheus's default scrape timeout.
 	Wait time.Duration
-	// Logger receives the errors of inspections. Defaults to slog.Default().
+	// Logger receives the errors of inspections, and the panics of the Inspector, which count as
+	// errors. Defaults to slog.Default().
 	Logger *slog.Logger
 	// Attributes are added to all metrics, like those of [Config]. Defaults to none.
 	Attributes []attribute.KeyValue
@@ -99,9 +101,7 @@ func RegisterInspection(inspector Inspector, config InspectionConfig) (*Inspecti
 	if config.MeterProvider == nil {
 		config.MeterProvider = otel.GetMeterProvider()
 	}
-	if config.Logger == nil {
-		config.Logger = slog.Default()
-	}
+	config.Logger = safe.Logger(config.Logger)
 	switch {
 	case inspector == nil:
 		return nil, fmt.Errorf("%w: the inspector is nil", ladder.ErrInvalidConfig)
@@ -206,7 +206,11 @@ func (i *Inspection) startIfDue() <-chan struct{} {
 func (i *Inspection) inspect() *ops.Report {
 	ctx, cancel := context.WithTimeout(i.ctx, i.config.Timeout)
 	defer cancel()
-	report, err := i.inspector.Survey(ctx)
+	var report *ops.Report
+	err := safe.Work(i.config.Logger, "the inspection", func() (err error) {
+		report, err = i.inspector.Survey(ctx)
+		return err
+	})
 	if err != nil {
 		if i.ctx.Err() == nil {
 			i.config.Logger.Warn("ladder: inspection failed", "error", err)

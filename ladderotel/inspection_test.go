@@ -3,6 +3,7 @@ package ladderotel_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -222,4 +223,42 @@ func TestInspectionConfig(t *testing.T) {
 func register(i ladderotel.Inspector, config ladderotel.InspectionConfig) error {
 	_, err := ladderotel.RegisterInspection(i, config)
 	return err
+}
+
+func TestAPanicOfTheInspectorIsAFailedInspection(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := newLadder(t, ladder.Config{})
+		o := newTelemetry(t, l)
+		look := &inspector{ladder: l, answer: func(context.Context) (*ops.Report, error) { panic("a bug") }}
+		log := make(brokertest.Log, 10)
+		config := ladderotel.InspectionConfig{MeterProvider: o.provider, Logger: slog.New(slog.NewTextHandler(log, nil))}
+		inspection, err := ladderotel.RegisterInspection(look, config)
+		require.NoError(t, err)
+		assert.Equal(t, map[string]float64{"ladder.inspection.up{}": 0}, o.collect(t).inspected())
+		assert.Contains(t, log.WaitFor(t, "a bug"), "inspection_test.go", "the stack")
+
+		look.set(reportOf(5))
+		time.Sleep(30 * time.Second)
+		assert.Equal(t, shown(5), o.collect(t).inspected())
+		require.NoError(t, inspection.Close())
+	})
+}
+
+type panickingWriter struct{}
+
+func (panickingWriter) Write([]byte) (int, error) { panic("a bug in the logger") }
+
+func TestAnInspectionSurvivesItsLogger(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := newLadder(t, ladder.Config{})
+		o := newTelemetry(t, l)
+		look := &inspector{ladder: l, answer: func(context.Context) (*ops.Report, error) { return nil, assert.AnError }}
+		config := ladderotel.InspectionConfig{MeterProvider: o.provider, Logger: slog.New(slog.NewTextHandler(panickingWriter{}, nil))}
+		inspection, err := ladderotel.RegisterInspection(look, config)
+		require.NoError(t, err)
+		assert.Equal(t, map[string]float64{"ladder.inspection.up{}": 0}, o.collect(t).inspected())
+		require.NoError(t, inspection.Close())
+	})
 }
