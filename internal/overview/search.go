@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/inside"
+	"github.com/rabbitladder/ladder/internal/safe"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
@@ -75,17 +77,25 @@ func (s Search) Run(ctx context.Context) (*Answer, error) {
 	var brokerErr, databaseErr error
 	var progress searchProgress
 	var wg sync.WaitGroup
-	wg.Go(func() {
+	s.start(&wg, func() {
+		defer progress.isPlanned.Store(true)
 		queues, brokerErr = s.searchQueues(limited, &progress)
-		progress.isPlanned.Store(true)
+	}, func(err error) {
+		queues = noQueueRead(describeError(err))
+		brokerErr = err
 	})
-	wg.Go(func() {
+	s.start(&wg, func() {
+		defer progress.done.Add(1)
 		journal = s.searchJournal(limited)
-		progress.done.Add(1)
+	}, func(err error) {
+		journal.Places = journalGap(limited, err)
 	})
-	wg.Go(func() {
+	s.start(&wg, func() {
+		defer progress.done.Add(1)
 		timers, databaseErr = s.searchTimers(limited)
-		progress.done.Add(1)
+	}, func(err error) {
+		timers.Places = databaseGap(limited, err)
+		databaseErr = err
 	})
 	s.showProgressUntil(wg.Wait, &progress)
 	if ctx.Err() != nil {
@@ -102,6 +112,22 @@ func (s Search) Run(ctx context.Context) (*Answer, error) {
 		return nil, fmt.Errorf("%w; %s", brokerErr, describeError(databaseErr))
 	}
 	return nil, brokerErr
+}
+
+// start runs a part of the search in a goroutine. If the part panics, start logs the panic, and
+// calls setGap in that goroutine. A scan that panics closes its connection, which requeues its
+// messages.
+func (s Search) start(wg *sync.WaitGroup, part func(), setGap func(error)) {
+	logger := inside.Of(s.Operator).Logger(s.Operator)
+	wg.Go(func() {
+		err := safe.Work(logger, "the search", func() error {
+			part()
+			return nil
+		})
+		if err != nil {
+			setGap(err)
+		}
+	})
 }
 
 type searchProgress struct {

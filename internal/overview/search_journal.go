@@ -23,7 +23,7 @@ func (s Search) searchJournal(ctx context.Context) (answer Answer) {
 	}
 	answer.NotSearched = []string{"The journal has no bodies or headers, so it knows a message only by its ID, key, error, queue and destination."}
 	if err != nil {
-		answer.Places = []Place{{Kind: WholeJournal, Gap: "the journal: " + describeError(err), OutOfTime: ctx.Err() != nil}}
+		answer.Places = journalGap(ctx, err)
 		return answer
 	}
 	answer.Places = s.findPermitted(j)
@@ -39,6 +39,10 @@ func (s Search) searchJournal(ctx context.Context) (answer Answer) {
 		answer.NotSearched = append(answer.NotSearched, "The journal lacks "+humanize.Count(j.Dropped, "note")+" that programs have dropped.")
 	}
 	return answer
+}
+
+func journalGap(ctx context.Context, err error) []Place {
+	return []Place{{Kind: WholeJournal, Gap: "the journal: " + describeError(err), OutOfTime: ctx.Err() != nil}}
 }
 
 // findPermitted returns the places that the user may see, and gaps for the others.

@@ -181,12 +181,15 @@ func (s Search) runScans(ctx context.Context, scans []*queueScan, progress *sear
 	var wg sync.WaitGroup
 	for _, scan := range slices.Concat(full, empty) {
 		slots <- struct{}{}
-		wg.Go(func() {
+		s.start(&wg, func() {
+			defer func() { <-slots }()
+			defer progress.done.Add(1)
 			if why := s.lockAndScan(ctx, o, scan); why != "" {
 				scan.setGap(why)
 			}
-			progress.done.Add(1)
-			<-slots
+		}, func(err error) {
+			scan.Matches = 0 // the matches so far have no summary
+			scan.setGap(describeError(err))
 		})
 	}
 	wg.Wait()

@@ -3,6 +3,8 @@ package overview
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"net"
 	"slices"
 	"testing"
 
@@ -10,6 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/internal/timersearch"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -134,3 +138,79 @@ func TestTimersAreGroupedByDestination(t *testing.T) {
 		{Kind: Schedules, Gap: "schedules: no SELECT"},
 	}, answer.Places)
 }
+
+// newPanicSearch returns a search and its log. The broker closes each connection at once.
+func newPanicSearch(t *testing.T) (Search, brokertest.Log) {
+	t.Helper()
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = listener.Close() })
+	go func() {
+		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+			_ = conn.Close()
+		}
+	}()
+	log := make(brokertest.Log, 100)
+	rabbit := &ladder.Connection{
+		URLs:   []string{"amqp://" + listener.Addr().String()},
+		Logger: slog.New(slog.NewTextHandler(log, nil)),
+	}
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	o, err := ops.New(ops.Config{Ladder: l, Connection: rabbit})
+	require.NoError(t, err)
+	return Search{
+		Operator:     o,
+		Text:         "ada",
+		Timeout:      testwait.Limit,
+		ReadJournal:  func(context.Context) (*ops.Journal, error) { return nil, ops.ErrNoJournal },
+		SearchTimers: func(context.Context, string) ([]timersearch.Table, error) { return nil, nil },
+	}, log
+}
+
+func TestAPanicOfTheJournalIsAGap(t *testing.T) {
+	t.Parallel()
+	s, log := newPanicSearch(t)
+	s.ReadJournal = func(context.Context) (*ops.Journal, error) { panic("a bug") }
+	answer, err := s.Run(t.Context())
+	require.NoError(t, err)
+	assert.Contains(t, answer.Gaps(), Place{Kind: WholeJournal, Gap: "the journal: " + searchPanicked})
+	assert.Contains(t, log.WaitFor(t, "a bug"), "search_test.go", "the stack")
+}
+
+func TestADatabaseThatPanicsHasNotAnswered(t *testing.T) {
+	t.Parallel()
+	s, _ := newPanicSearch(t)
+	s.SearchTimers = func(context.Context, string) ([]timersearch.Table, error) { panic("a bug") }
+	_, err := s.Run(t.Context())
+	require.ErrorIs(t, err, ladder.ErrNotConnected)
+	assert.ErrorContains(t, err, searchPanicked)
+}
+
+func TestAPanicWhileListingTheQueuesIsAGap(t *testing.T) {
+	t.Parallel()
+	s, _ := newPanicSearch(t)
+	s.Operator = new(ops.Operator) // panics, because it has no ladder
+	answer, err := s.Run(t.Context())
+	require.NoError(t, err)
+	assert.Contains(t, answer.Gaps(), noQueueRead(searchPanicked).Places[0])
+}
+
+func TestAScanThatPanicsIsAGapAndFreesItsSlot(t *testing.T) {
+	t.Parallel()
+	s, _ := newPanicSearch(t)
+	s.LockQueue = func(context.Context, string) (func(), error) { panic("a bug") }
+	var scans []*queueScan
+	for range 2 * concurrentScans {
+		scans = append(scans, &queueScan{Place: Place{Name: "mailer.failed", Matches: 1}})
+	}
+	var progress searchProgress
+	s.runScans(t.Context(), scans, &progress)
+	assert.EqualValues(t, len(scans), progress.done.Load())
+	for _, scan := range scans {
+		assert.Equal(t, "mailer.failed: "+searchPanicked, scan.Gap)
+		assert.Zero(t, scan.Matches, "they have no summary")
+	}
+}
+
+const searchPanicked = "the search panicked, and the program's log has the details"

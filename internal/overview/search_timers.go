@@ -18,13 +18,17 @@ func (s Search) searchTimers(ctx context.Context) (answer Answer, err error) {
 	}
 	tables, err := s.SearchTimers(ctx, s.Text)
 	if err != nil {
-		answer.Places = []Place{{Kind: Timers, Gap: "timers and schedules: " + describeError(err), OutOfTime: ctx.Err() != nil}}
+		answer.Places = databaseGap(ctx, err)
 		return answer, err
 	}
 	for _, table := range tables {
 		answer.Places = append(answer.Places, s.placesOf(table)...)
 	}
 	return answer, nil
+}
+
+func databaseGap(ctx context.Context, err error) []Place {
+	return []Place{{Kind: Timers, Gap: "timers and schedules: " + describeError(err), OutOfTime: ctx.Err() != nil}}
 }
 
 // placesOf returns a place for each destination with matches, and one for the table's gap.
