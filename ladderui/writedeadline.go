@@ -3,6 +3,8 @@ package ladderui
 import (
 	"net/http"
 	"time"
+
+	"github.com/rabbitladder/ladder/internal/safe"
 )
 
 // writeTimeout limits each write to the browser. Without it, a stalled browser would block a scan,
@@ -30,11 +32,13 @@ func (w deadlineWriter) Write(b []byte) (int, error) {
 	return w.ResponseWriter.Write(b)
 }
 
-// FlushError is the method that [http.ResponseController.Flush] calls.
+// FlushError is the method that [http.ResponseController.Flush] calls. It turns a panic into an
+// error, and does not log it, because the writers of some frameworks panic whenever they can't
+// flush. Echo's does so behind its middleware Timeout. The page then arrives in one piece.
 func (w deadlineWriter) FlushError() error {
 	w.setDeadline()
 	defer w.clearDeadline()
-	return w.controller.Flush()
+	return safe.Call(w.controller.Flush)
 }
 
 // setDeadline and clearDeadline have no effect behind a middleware whose writer lacks Unwrap.
