@@ -3,14 +3,13 @@ package ladderui
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"path"
-	"runtime/debug"
 	"strings"
 	"sync"
 
 	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/safe"
 )
 
 // allowsPage asks Authorize whether the user of a request may load another page. The address is
@@ -48,7 +47,7 @@ type permitFunc func(overview.Place) error
 func (h *handler) permitSearch(r *request, text string) permitFunc {
 	var mu sync.Mutex
 	foreign := foreignParameters(r)
-	return func(place overview.Place) (err error) {
+	return func(place overview.Place) error {
 		address := string(listURL(place, text)) + foreign
 		name, _, _ := strings.Cut(address, "?")
 		mu.Lock()
@@ -56,13 +55,15 @@ func (h *handler) permitSearch(r *request, text string) permitFunc {
 		if err := context.Cause(r.Context()); err != nil {
 			return err
 		}
-		defer func() {
-			if value := recover(); value != nil {
-				slog.Error("ladder: Authorize panicked", "page", name, "panic", value, "stack", string(debug.Stack()))
-				err = fmt.Errorf("not searched, because Authorize panicked at the page %q", name)
-			}
-		}()
-		if !h.allowsPage(r, address) {
+		var isAllowed bool
+		ask := func() error {
+			isAllowed = h.allowsPage(r, address)
+			return nil
+		}
+		if safe.Work(h.logger, "Authorize", ask, "page", name) != nil {
+			return fmt.Errorf("not searched, because Authorize panicked at the page %q", name)
+		}
+		if !isAllowed {
 			return fmt.Errorf("not searched, because Authorize does not allow you the page %q", name)
 		}
 		return nil

@@ -48,7 +48,8 @@ func (c *cache[T]) getFresh(ctx context.Context, askedAt time.Time, load func(co
 	entry := newCacheEntry[T]()
 	c.loading = entry
 	c.mu.Unlock()
-	c.fill(ctx, entry, load)
+	entry.value, entry.err = load(ctx)
+	c.finish(entry)
 	return entry.value, entry.err
 }
 
@@ -90,7 +91,7 @@ func (c *cache[T]) pickEntry(ctx context.Context, tasks *backgroundTasks, maxAge
 	if c.loading == nil {
 		entry := newCacheEntry[T]()
 		c.loading = entry
-		tasks.start(ctx, func(ctx context.Context) { c.fill(ctx, entry, load) })
+		c.startLoading(ctx, tasks, entry, load)
 	}
 	if took > slowLoadThreshold && age < maxAge {
 		return c.last
@@ -98,8 +99,19 @@ func (c *cache[T]) pickEntry(ctx context.Context, tasks *backgroundTasks, maxAge
 	return c.loading
 }
 
-func (c *cache[T]) fill(ctx context.Context, entry *cacheEntry[T], load func(context.Context) (T, error)) {
-	entry.value, entry.err = load(ctx)
+func (c *cache[T]) startLoading(ctx context.Context, tasks *backgroundTasks, entry *cacheEntry[T], load func(context.Context) (T, error)) {
+	fill := func(ctx context.Context) {
+		entry.value, entry.err = load(ctx)
+		c.finish(entry)
+	}
+	tasks.start(ctx, fill, func(err error) {
+		entry.err = err
+		c.finish(entry)
+	})
+}
+
+// finish passes the result of a load to those who wait for it, and caches it.
+func (c *cache[T]) finish(entry *cacheEntry[T]) {
 	entry.finishedAt = time.Now()
 	close(entry.ready)
 	c.mu.Lock()
@@ -133,12 +145,12 @@ func (c *cache[T]) invalidate() {
 type backgroundTasks struct {
 	mu      sync.Mutex
 	running map[context.Context]context.CancelFunc
-	wg      sync.WaitGroup
+	group   workGroup
 }
 
 const backgroundTimeout = time.Minute
 
-func (b *backgroundTasks) start(ctx context.Context, work func(context.Context)) {
+func (b *backgroundTasks) start(ctx context.Context, work func(context.Context), onPanic func(error)) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), backgroundTimeout)
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -146,13 +158,17 @@ func (b *backgroundTasks) start(ctx context.Context, work func(context.Context))
 		b.running = map[context.Context]context.CancelFunc{}
 	}
 	b.running[ctx] = cancel
-	b.wg.Go(func() {
+	b.group.start("loading a part of the page", func() {
+		defer b.forget(ctx)
 		defer cancel()
 		work(ctx)
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		delete(b.running, ctx)
-	})
+	}, onPanic)
+}
+
+func (b *backgroundTasks) forget(ctx context.Context) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.running, ctx)
 }
 
 // stop cancels all tasks and waits for them to return. Call it after the last request.
@@ -162,5 +178,5 @@ func (b *backgroundTasks) stop() {
 		cancel()
 	}
 	b.mu.Unlock()
-	b.wg.Wait()
+	b.group.wait()
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/inside"
+	"github.com/rabbitladder/ladder/internal/safe"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -63,11 +64,16 @@ func (h *handler) brokerTimeout() time.Duration {
 	return max(15*time.Second, dial+dial/2)
 }
 
-// askBroker gives the function ask a budget of brokerTimeout.
+// askBroker gives the function ask a budget of brokerTimeout. It returns a panic as an error, so
+// that a page can do without the counts of its header.
 func (h *handler) askBroker(ctx context.Context, ask func(context.Context) (*ops.Report, error)) (*ops.Report, error) {
 	ctx, cancel := deadline.WithBudget(ctx, h.brokerTimeout())
 	defer cancel()
-	report, err := ask(ctx)
+	var report *ops.Report
+	err := safe.Work(h.logger, "asking the broker", func() (err error) {
+		report, err = ask(ctx)
+		return err
+	})
 	if errors.As(err, new(deadline.Error)) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) {
 		err = fmt.Errorf("the broker has not answered in time: %w", err)
 	}

@@ -7,7 +7,6 @@ import (
 	"html/template"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/rabbitladder/ladder"
@@ -48,25 +47,25 @@ type extras struct {
 func (h *handler) startLoadingExtras(ctx context.Context, timeout time.Duration) func() extras {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	var s extras
-	var wg sync.WaitGroup
-	wg.Go(func() {
+	group := workGroup{logger: h.logger}
+	group.start("waiting for the journal", func() {
 		s.Journal, s.JournalErr = h.journalCache.get(ctx, &h.background, maxCacheAge, h.loadJournalSummary)
 		if errors.Is(s.JournalErr, context.DeadlineExceeded) {
 			s.JournalErr = errors.New("the journal has not answered yet")
 		} else if s.JournalErr != nil {
 			s.JournalErr = fmt.Errorf("the journal cannot be read: %w", s.JournalErr)
 		}
-	})
+	}, func(err error) { s.JournalErr = err })
 	if h.Timers != nil {
-		wg.Go(func() {
+		group.start("waiting for the timers", func() {
 			if o, err := h.timerCache.get(ctx, &h.background, maxCacheAge, h.loadTimerSummary); err == nil { // startTimerCheck reports database errors
 				s.TimerSummary = &o
 			}
-		})
+		}, onlyLog)
 	}
 	return func() extras {
 		defer cancel()
-		wg.Wait()
+		group.wait()
 		return s
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"html/template"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/inside"
@@ -115,13 +114,13 @@ func (h *handler) scanQueues(r *request, queues map[*groupedQueue]queueVersion) 
 	if len(queues) == 0 {
 		return
 	}
-	var wg sync.WaitGroup
+	group := workGroup{logger: h.logger}
 	readers := make(chan struct{}, maxConcurrentScans)
 	began := time.Now()
 	o, closeConnections := inside.Of(h.Operator).ReusingConnections(r.Context(), h.Operator)
 	defer closeConnections()
 	for g, version := range queues {
-		wg.Go(func() {
+		group.start("grouping the messages", func() {
 			readers <- struct{}{}
 			defer func() { <-readers }()
 			if time.Since(began) > groupingTimeout {
@@ -131,9 +130,9 @@ func (h *handler) scanQueues(r *request, queues map[*groupedQueue]queueVersion) 
 			if fresh, g.Queue.Err = h.scanAndGroup(r.Context(), o, g.Queue, version); g.Queue.Err == nil {
 				g.setGroups(fresh)
 			}
-		})
+		}, func(err error) { g.Queue.Err = err })
 	}
-	r.runWithProgress("Grouping the failed and parked messages.", wg.Wait)
+	r.runWithProgress("Grouping the failed and parked messages.", group.wait)
 }
 
 // fillFromCache sets the groups of the queues whose cache entry can be used. It returns the queues

@@ -8,7 +8,6 @@ import (
 	"html/template"
 	"net/url"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/rabbitladder/ladder"
@@ -152,8 +151,8 @@ func (h *handler) replayOrDrop(r *request, q queue, s selection, action messageA
 func (r *request) startCountdown(action messageAction) (stop func()) {
 	ctx, cancel := context.WithCancel(r.Context())
 	end := time.Now().Add(time.Duration(float64(len(action.keys)) / action.rate * float64(time.Second)))
-	var wg sync.WaitGroup
-	wg.Go(func() {
+	group := workGroup{logger: r.logger}
+	group.start("the countdown of a replay", func() {
 		for ticks := time.Tick(time.Second); ctx.Err() == nil; {
 			rest := "The last ones are on their way, or wait for room in their queue."
 			if left := time.Until(end).Round(time.Second); left > 0 {
@@ -165,10 +164,10 @@ func (r *request) startCountdown(action messageAction) (stop func()) {
 			case <-ctx.Done():
 			}
 		}
-	})
+	}, onlyLog)
 	return func() {
 		cancel()
-		wg.Wait()
+		group.wait()
 	}
 }
 

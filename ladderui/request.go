@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"html/template"
+	"log/slog"
 	"maps"
 	"net/http"
 	"net/url"
@@ -15,6 +16,7 @@ import (
 	"time"
 	_ "time/tzdata" // containers often have no time zones
 
+	"github.com/rabbitladder/ladder/internal/safe"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -22,6 +24,7 @@ import (
 // A request is an authorized request for a page.
 type request struct {
 	*http.Request
+	logger          *slog.Logger // receives panics
 	began           time.Time
 	mayChange       bool
 	isRenewal       bool                        // an open page asks for itself again, so the request must read no messages
@@ -42,8 +45,8 @@ func (r *request) writeProgress(progress string) {
 		return
 	}
 	r.writingProgress = true
+	defer func() { r.writingProgress = false }()
 	r.write("progress", progress)
-	r.writingProgress = false
 }
 
 const progressDelay = time.Second
@@ -51,22 +54,32 @@ const progressDelay = time.Second
 // runWithProgress calls the function work, and shows the progress text if the request becomes older
 // than progressDelay meanwhile. The function must not write to the page.
 func (r *request) runWithProgress(progress string, work func()) {
+	if err := r.writeProgressDuring(progress, work); err != nil {
+		r.write("page error", err) // parts of the page may be missing
+	}
+}
+
+// writeProgressDuring returns an error if writing has panicked.
+func (r *request) writeProgressDuring(progress string, work func()) (err error) {
 	ended := make(chan struct{})
-	written := make(chan struct{})
+	written := make(chan error, 1)
 	timer := time.AfterFunc(progressDelay-time.Since(r.began), func() {
-		defer close(written)
-		r.writeProgress(progress)
-		if r.sendAhead != nil && r.sendAhead(ended) {
-			r.writeProgress(progress) // the new parts have hidden the first text
-		}
+		written <- safe.Work(r.logger, "showing the progress", func() error {
+			r.writeProgress(progress)
+			if r.sendAhead != nil && r.sendAhead(ended) {
+				r.writeProgress(progress) // the new parts have hidden the first text
+			}
+			return nil
+		})
 	})
 	defer func() {
 		close(ended)
 		if !timer.Stop() {
-			<-written
+			err = <-written
 		}
 	}()
 	work()
+	return nil
 }
 
 func (r *request) isPost() bool { return r.Method == http.MethodPost }

@@ -90,7 +90,8 @@ const countsDelay = progressDelay / 2
 // nil after an error, which the inspection will report too.
 func (h *handler) startCounting(ctx context.Context) <-chan *ops.Report {
 	counted := make(chan *ops.Report, 1)
-	go func() {
+	group := workGroup{logger: h.logger}
+	group.start("counting the queues", func() {
 		defer close(counted)
 		select {
 		case <-ctx.Done():
@@ -99,6 +100,6 @@ func (h *handler) startCounting(ctx context.Context) <-chan *ops.Report {
 				counted <- report
 			}
 		}
-	}()
+	}, onlyLog)
 	return counted
 }
