@@ -283,7 +283,7 @@ func (c *Client) request(ctx context.Context, method, path, needs string, payloa
 	if result == nil {
 		return response.Header, nil
 	}
-	if err := json.Unmarshal(text, result); err != nil {
+	if err := unmarshal(text, result); err != nil {
 		return nil, fmt.Errorf("%w: %s: the answer is not RabbitMQ's: %w", ErrUnreachable, what, err)
 	}
 	return response.Header, nil

@@ -6,9 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
 	"time"
 )
 
@@ -206,19 +208,37 @@ type Policy struct {
 	// "queues", "quorum_queues", "classic_queues", "streams" or "exchanges".
 	Pattern string `json:"pattern"`
 	ApplyTo string `json:"apply-to"`
-	// If several policies match an object, the one with the highest Priority applies.
+	// If several policies match an object, the one with the highest Priority applies. RabbitMQ
+	// accepts any number, so a listed priority is rounded down and limited to the range of int.
 	Priority   int        `json:"priority"`
 	Definition Definition `json:"definition"`
 }
 
-// Policies lists a virtual host's policies.
+// Policies lists a virtual host's policies, the highest priority first.
 func (c *Client) Policies(ctx context.Context, vhost string) ([]Policy, error) {
-	return get[[]Policy](ctx, c, "/api/policies/"+url.PathEscape(vhost), needsPolicies)
+	return c.listPolicies(ctx, "/api/policies/"+url.PathEscape(vhost))
 }
 
-// OperatorPolicies lists a virtual host's operator policies.
+// OperatorPolicies lists a virtual host's operator policies, the highest priority first.
 func (c *Client) OperatorPolicies(ctx context.Context, vhost string) ([]Policy, error) {
-	return get[[]Policy](ctx, c, "/api/operator-policies/"+url.PathEscape(vhost), needsPolicies)
+	return c.listPolicies(ctx, "/api/operator-policies/"+url.PathEscape(vhost))
+}
+
+// listPolicies sorts before it rounds, so that a priority of 1.7 stays ahead of 1.2.
+func (c *Client) listPolicies(ctx context.Context, path string) ([]Policy, error) {
+	type listedPolicy struct {
+		Policy
+		ExactPriority float64 `json:"priority"`
+	}
+	listed, err := get[[]listedPolicy](ctx, c, path, needsPolicies)
+	slices.SortStableFunc(listed, func(a, b listedPolicy) int { return cmp.Compare(b.ExactPriority, a.ExactPriority) })
+	const highest = math.MaxInt - 1 // callers add 1 to outrank a policy
+	policies := make([]Policy, len(listed))
+	for i, p := range listed {
+		p.Priority = int(max(math.MinInt, min(Integer(p.ExactPriority), highest)))
+		policies[i] = p.Policy
+	}
+	return policies, err
 }
 
 // PutPolicy creates or replaces a policy.

@@ -3,6 +3,7 @@ package snapshot
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -135,7 +136,8 @@ func (s *Snapshot) Setting(q management.Queue, key string) any {
 // TTL returns a queue's effective message TTL, and whether it has one.
 func (s *Snapshot) TTL(q management.Queue) (time.Duration, bool) {
 	ms, known := Integer(s.Setting(q, "message-ttl"))
-	return time.Duration(ms) * time.Millisecond, known
+	const longest = math.MaxInt64 / int64(time.Millisecond) // a policy can set more
+	return time.Duration(min(ms, longest)) * time.Millisecond, known
 }
 
 // UnsafeToRead reports whether a queue can drop or delay messages that are read and requeued.
@@ -160,7 +162,7 @@ func IsEffectiveDeliveryLimit(deliveryLimit any) bool {
 // Integer converts a number from JSON.
 func Integer(value any) (int64, bool) {
 	number, ok := value.(float64)
-	return int64(number), ok
+	return management.Integer(number), ok
 }
 
 // DelayedRetryType is the policy key that makes a quorum queue delay requeued messages.

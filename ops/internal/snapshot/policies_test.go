@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"log/slog"
+	"math"
 	"net/http/httptest"
 	"net/http/httptrace"
 	"testing"
@@ -40,4 +41,19 @@ func TestAPanicOfTheHTTPClientLeavesThePoliciesUnknown(t *testing.T) {
 	require.ErrorContains(t, ReadPolicies(ctx, client, s), "panicked")
 	assert.False(t, s.Policies.Known())
 	log.WaitFor(t, "OperatorPolicies")
+}
+
+func TestHugeLimitsStayHuge(t *testing.T) {
+	t.Parallel()
+	for _, huge := range []float64{math.MaxInt64, 1e20} {
+		s := New()
+		q := management.Queue{
+			Arguments: management.Definition{"x-max-length": huge},
+			Effective: management.Definition{"message-ttl": huge},
+		}
+		limit, _ := Integer(s.Setting(q, "max-length"))
+		assert.Equal(t, int64(math.MaxInt64), limit)
+		ttl, _ := s.TTL(q)
+		assert.Greater(t, ttl, 290*365*day)
+	}
 }
