@@ -15,6 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/table"
 	"github.com/rabbitladder/ladder/internal/text/cause"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/internal/text/jsontime"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -35,7 +36,7 @@ type Message struct {
 	// such as host names. For a parked message, it is the destination.
 	Label, Reason  string
 	Attempts, Size int
-	First, Last    time.Time
+	First, Last    time.Time // zero if unknown, or if JSON cannot represent them
 
 	hosts, words []string // the variable parts of Reason, which Label omits
 	keys         []string // the customer key, if the message has one
@@ -58,6 +59,7 @@ func FailedMessage(d *ladder.Delivery) Message {
 			m.First = death.Time
 		}
 	}
+	m.First, m.Last = jsontime.OrZero(m.First), jsontime.OrZero(m.Last)
 	general, words := cause.Of(m.Reason)
 	label, hosts := cause.WithoutHosts(general)
 	m.Label = cmp.Or(label, "no reason recorded: RabbitMQ moved them here itself")

@@ -3,7 +3,9 @@ package overview
 import (
 	"slices"
 	"testing"
+	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -37,5 +39,22 @@ func TestLabelKeepsWhatTheWholeGroupShares(t *testing.T) {
 			assert.Equal(t, want, Reasons(nil, groups[0].First, map[string][]Group{"hooks.failed": groups}, nil)[0].Label)
 			slices.Reverse(reasons)
 		}
+	}
+}
+
+func TestAnOddTimeLeavesTheOthersOfItsGroup(t *testing.T) {
+	t.Parallel()
+	usual := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	for _, odd := range []time.Time{usual.AddDate(10_000, 0, 0), usual.AddDate(-10_000, 0, 0)} {
+		all := GroupSet{}
+		for _, at := range []time.Time{usual, odd} {
+			all.Add(FailedMessage(&ladder.Delivery{Failure: &ladder.Failure{First: at, Last: at}}))
+			all.Add(FailedMessage(&ladder.Delivery{Deaths: []ladder.Death{{Time: at}}}))
+			all.Add(FailedMessage(&ladder.Delivery{Delivery: amqp.Delivery{Timestamp: at}}))
+		}
+		groups := all.Sorted()
+		require.Len(t, groups, 1)
+		assert.Equal(t, usual, groups[0].First)
+		assert.Equal(t, usual, groups[0].Last)
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/text/jsontime"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
@@ -65,5 +66,5 @@ func endOfPause(names entry.Names, bindings []management.Binding) time.Time {
 func timeArgument(arguments management.Definition, name string) time.Time {
 	text, _ := arguments[name].(string)
 	t, _ := time.Parse(time.RFC3339Nano, text)
-	return t
+	return jsontime.OrZero(t)
 }
