@@ -169,8 +169,8 @@ func (o timersOutcome) print(flags *ladderFlags, stdio streams) (err error) {
 	} else {
 		_, err = fmt.Fprintln(stdio.out, o.text)
 	}
-	if o.failed {
-		return errors.Join(err, errNegative, errReported)
+	if err == nil && o.failed {
+		return errors.Join(errNegative, errReported)
 	}
 	return err
 }

@@ -253,3 +253,11 @@ func TestTheHintToResendNamesADestination(t *testing.T) {
 	s.leaving("reminders", "a", never, 1)
 	assert.Contains(t, s.do("list", "--unsendable").err, "`ladder timers resend billing` (likewise")
 }
+
+func TestANegativeOutcomeDoesNotHideAnErrorOfItsOutput(t *testing.T) {
+	t.Parallel()
+	outcome := timersOutcome{json: time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC), failed: true}
+	err := outcome.print(&ladderFlags{Output: "json"}, streams{out: new(strings.Builder)})
+	require.NotErrorIs(t, err, errReported)
+	assert.Equal(t, exitFailed, exitCode(err))
+}
