@@ -13,6 +13,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/reader"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
 // A Result counts the messages that an operation has read.
@@ -203,6 +204,9 @@ const maxListBytes = 64 << 20
 // messages that f kept. It sets result.Shared if another client may have hidden messages.
 func (o *Operator) readQueue(ctx context.Context, queue string, result *Result, f func(*reader.Reader) error) error {
 	return o.client.WithReusableSession(ctx, func(s *session.Session) (back bool, err error) {
+		if err := snapshot.CheckLongName(ctx, &o.client, s, queue); err != nil {
+			return false, err
+		}
 		limit, err := o.checkReadable(ctx, s, queue)
 		if err != nil {
 			return false, err

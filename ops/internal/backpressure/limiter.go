@@ -179,6 +179,17 @@ func (l *Limiter) queue(ctx context.Context, name string) (q *queue, err error) 
 	return q, nil
 }
 
+// reconnect replaces a connection that the broker has closed.
+func (l *Limiter) reconnect(ctx context.Context) error {
+	opened, err := session.Open(ctx, l.Client.Session, l.Client.Logger)
+	if err != nil {
+		return err
+	}
+	_ = l.session.Close(ctx)
+	l.session = opened
+	return nil
+}
+
 // ReportUnchecked adds a line to Unchecked, unless it is there already.
 func (l *Limiter) ReportUnchecked(line string) {
 	if line = "not checked: " + line; !slices.Contains(l.Unchecked, line) {

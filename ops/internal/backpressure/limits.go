@@ -11,6 +11,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/table"
@@ -100,11 +101,14 @@ func (q *queue) loadLimits(ctx context.Context) error {
 		l.ReportUnchecked(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %s", q.name, why))
 		return nil
 	}
-	err := l.session.DoForQueue(ctx, q.name, func(ch *amqp.Channel) error {
-		_, err := ch.QueueDeclarePassive(q.name, true, false, false, false, nil)
-		return err
-	})
-	if broker.IsNotFound(err) {
+	err := snapshot.CheckLongName(ctx, l.Client, l.session, q.name)
+	if err == nil {
+		err = l.session.DoForQueue(ctx, q.name, func(ch *amqp.Channel) error {
+			_, err := ch.QueueDeclarePassive(q.name, true, false, false, false, nil)
+			return err
+		})
+	}
+	if broker.IsNotFound(err) || errors.Is(err, ladder.ErrTopologyMissing) {
 		q.missing = !l.Indirect // with Indirect, the name was only guessed from the destination
 		q.uncountable = true
 		return nil

@@ -7,6 +7,9 @@ import (
 	"slices"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
@@ -100,6 +103,12 @@ func (q *queue) measure(ctx context.Context, loads []Load, numLater int) error {
 func (q *queue) count(ctx context.Context) error {
 	state, err := broker.Count(ctx, q.limiter.session, q.name)
 	_, refused := broker.AsRefusal(err)
+	if q.isLostRefusal(err) {
+		if err := q.limiter.reconnect(ctx); err != nil {
+			return err
+		}
+		refused = true
+	}
 	switch unknown := refused || errors.Is(err, broker.ErrUncounted); {
 	case unknown && q.limits.exist():
 		q.fullErr = q.newFullError("its messages cannot be counted: " + err.Error())
@@ -117,6 +126,13 @@ func (q *queue) count(ctx context.Context) error {
 	q.consumers = state.Consumers
 	q.maxReady = max(q.maxReady, state.Messages)
 	return nil
+}
+
+// isLostRefusal reports whether the broker has closed the connection instead of refusing a count.
+// Counts are too frequent for a temporary connection each; see [entry.CanLookFor].
+func (q *queue) isLostRefusal(err error) bool {
+	closed, ok := errors.AsType[*amqp.Error](err)
+	return ok && closed.Code == amqp.InternalError && !entry.CanLookFor(q.name, q.limiter.Client.VHost)
 }
 
 // estimateUsed sets q.used and q.bytesKnown. The size in bytes is known if the queue is empty, if

@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
@@ -37,7 +38,8 @@ func newCounter(ctx context.Context, client *broker.Client, sess *session.Sessio
 	}
 	mayFail := func(name string) bool {
 		isExpected := s.Queue[name].Name != "" || s.isListed(name) || slices.Contains(unlistedLevels, name)
-		return !isExpected || s.IsUnavailable(name) || s.IsDown(s.Queue[name])
+		isRisky := !entry.CanLookFor(name, client.VHost)
+		return !isExpected || isRisky || s.IsUnavailable(name) || s.IsDown(s.Queue[name])
 	}
 	// If the budget ends the batch, so little of it is left that the next count is out of time.
 	left := deadline.Remaining(ctx)
@@ -79,6 +81,9 @@ func (c *counter) countWithTimeout(ctx context.Context, queue string) (amqp.Queu
 	// only half a DialTimeout, because the management API may already have cost a full DialTimeout.
 	limited, cancel := context.WithTimeout(ctx, stepTimeout(ctx, c.client))
 	defer cancel()
+	if err := CheckLongName(limited, c.client, c.session, queue); err != nil {
+		return amqp.Queue{}, err
+	}
 	for range broker.MaxCountAttempts {
 		state, late, err := broker.DeclarePassively(limited, c.session, queue)
 		if limited.Err() != nil && ctx.Err() == nil {

@@ -7,6 +7,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
@@ -39,6 +40,12 @@ func ReadDepths(ctx context.Context, client *broker.Client, sess *session.Sessio
 		case err == nil:
 			s.Depths.Ready[name] = int64(state.Messages)
 		case errors.Is(err, broker.ErrUncounted): // reported below
+		case errors.Is(err, ladder.ErrTopologyMissing):
+		case errors.Is(err, session.ErrRefusalLost):
+			s.Depths.Refused = append(s.Depths.Refused, name)
+			if s.UsedAPI {
+				s.Unchecked = append(s.Unchecked, "the depth of queue "+name+": "+session.ErrRefusalLost.Error())
+			}
 		case !ok || ctx.Err() != nil:
 			return broker.WrapError(ctx, "look into queue "+name, err)
 		case session.NodeDown(refused):
@@ -85,7 +92,7 @@ func refreshDepths(ctx context.Context, client *broker.Client, sess *session.Ses
 		switch refused, ok := broker.AsRefusal(err); {
 		case err == nil:
 			s.Depths.Ready[name] = int64(state.Messages)
-		case errors.Is(err, broker.ErrUncounted):
+		case errors.Is(err, broker.ErrUncounted), errors.Is(err, ladder.ErrTopologyMissing), errors.Is(err, session.ErrRefusalLost):
 		case !ok || ctx.Err() != nil:
 			return broker.WrapError(ctx, "look into queue "+name, err)
 		case refused.Code == amqp.AccessRefused:
