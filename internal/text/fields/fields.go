@@ -9,6 +9,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"time"
 	"unicode"
 	"unicode/utf8"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/table"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
@@ -56,7 +58,7 @@ func Properties(m amqp.Publishing) amqp.Table {
 }
 
 // Flatten yields the names and values of a table as text, sorted by name. A value inside nested
-// tables and arrays is named by its path, such as "a.b[0]".
+// tables and arrays is named by its path, such as "a.b[0]". A very long path loses its middle.
 func Flatten(entries amqp.Table) iter.Seq2[string, string] {
 	return func(yield func(name, value string) bool) {
 		for _, name := range slices.Sorted(maps.Keys(entries)) {
@@ -68,6 +70,7 @@ func Flatten(entries amqp.Table) iter.Seq2[string, string] {
 }
 
 func flatten(path string, value any, yield func(name, value string) bool) (more bool) {
+	path = shortenPath(path)
 	if nested, _ := value.(amqp.Table); len(nested) > 0 {
 		for _, name := range slices.Sorted(maps.Keys(nested)) {
 			if !flatten(path+"."+name, nested[name], yield) {
@@ -85,6 +88,16 @@ func flatten(path string, value any, yield func(name, value string) bool) (more 
 		return true
 	}
 	return yield(path, cmp.Or(format(value), `""`))
+}
+
+// shortenPath keeps both ends of a path. Each value repeats the names of all tables around it, so
+// whole paths could turn the headers of one message into a gigabyte of text.
+func shortenPath(path string) string {
+	const endBytes = table.MaxShortString
+	if len(path) <= 2*endBytes+len("…") {
+		return path
+	}
+	return humanize.Shorten(path, endBytes) + strings.ToValidUTF8(path[len(path)-endBytes:], "")
 }
 
 func format(value any) string {

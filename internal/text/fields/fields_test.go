@@ -1,6 +1,8 @@
 package fields_test
 
 import (
+	"maps"
+	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -42,5 +44,19 @@ func TestFlatten(t *testing.T) {
 			}
 		}
 		assert.Equal(t, want[:limit], got)
+	}
+}
+
+func TestFlattenShortensLongPaths(t *testing.T) {
+	t.Parallel()
+	entries := amqp.Table{"last": []any{"a", "b"}}
+	for range 29 {
+		entries = amqp.Table{strings.Repeat("я", 127): entries}
+	}
+	got := maps.Collect(fields.Flatten(amqp.Table{"first": entries}))
+	assert.Len(t, got, 2)
+	for name := range got {
+		assert.Less(t, len(name), 600)
+		assert.Regexp(t, `^first\.я+…я+\.last\[[01]\]$`, name)
 	}
 }
