@@ -154,3 +154,13 @@ func TestParseDelivery(t *testing.T) {
 		})
 	}
 }
+
+func TestExchangeWithTooManyLevelsBelongsToNoLadder(t *testing.T) {
+	t.Parallel()
+	for _, levels := range []string{"100", "4611686018427387904", "99999999999999999999"} {
+		exchange := "shop." + levels + "x1s.delivery"
+		death := amqp.Table{"queue": "orders", "exchange": exchange, "routing-keys": []any{"0.1.mail"}}
+		d := small(t).ParseDelivery(amqp.Delivery{Exchange: exchange, RoutingKey: "orders", Headers: amqp.Table{"x-death": []any{death}}})
+		assert.Equal(t, "orders", d.Destination)
+	}
+}
