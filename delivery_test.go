@@ -3,6 +3,7 @@ package ladder_test
 import (
 	"fmt"
 	"maps"
+	"strings"
 	"testing"
 	"time"
 
@@ -162,5 +163,15 @@ func TestExchangeWithTooManyLevelsBelongsToNoLadder(t *testing.T) {
 		death := amqp.Table{"queue": "orders", "exchange": exchange, "routing-keys": []any{"0.1.mail"}}
 		d := small(t).ParseDelivery(amqp.Delivery{Exchange: exchange, RoutingKey: "orders", Headers: amqp.Table{"x-death": []any{death}}})
 		assert.Equal(t, "orders", d.Destination)
+	}
+}
+
+func TestForgedOriginalsReplaceNoProperty(t *testing.T) {
+	t.Parallel()
+	for _, forged := range []any{strings.Repeat("x", 256), strings.Repeat("\xff", 256), "amq.rabbitmq.reply-to", int64(1)} {
+		originals := amqp.Table{"ladder-reply-to": forged, "ladder-type": forged}
+		d := small(t).ParseDelivery(amqp.Delivery{ReplyTo: "replies", Type: "order", Headers: amqp.Table{"ladder-originals": originals}})
+		assert.Equal(t, "replies", d.ReplyTo)
+		assert.Equal(t, "order", d.Type)
 	}
 }
