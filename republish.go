@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 	"time"
 
@@ -150,6 +151,9 @@ func (w *worker) fail(lifetimes consume.Lifetimes, r *receivedMessage, headers a
 		// own, or it would be redelivered forever. The failure reason is then only in the log.
 		err = w.sendToFailedQueue(ctx, d, nil)
 	}
+	if failsOurChecks(err) {
+		err = w.sendIncomplete(ctx, d, headers)
+	}
 	if err == nil {
 		w.failedQueueErr.reset()
 		return nil
@@ -217,6 +221,47 @@ func (w *worker) sendToFailedQueue(ctx context.Context, d *Delivery, headers amq
 	out.Setup = w.failedQueue
 	out.NackIsFinal = true
 	return w.publisher.send(ctx, out)
+}
+
+// sendIncomplete sends a message to the failed queue without its largest headers. It is for a
+// message that was received, but whose own headers do not fit into a frame again, because the copy
+// gets an ID, or has decimals as text. As after checkReadable, the failure reason marks the loss.
+func (w *worker) sendIncomplete(ctx context.Context, d *Delivery, ladderHeaders amqp.Table) error {
+	all := wire.PublishingOf(&d.Delivery).Headers
+	maps.DeleteFunc(all, func(name string, _ any) bool { return wire.IsReserved(name) || wire.IsBrokerHeader(name) })
+	maps.Copy(all, ladderHeaders)
+	for _, needed := range []string{HeaderFailureReason, HeaderFailureQueue, HeaderDestination} {
+		delete(all, needed) // a replay needs them
+	}
+	names := wire.LargestFirst(all)
+	reason, _ := ladderHeaders[HeaderFailureReason].(string)
+
+	incomplete := *d
+	incomplete.Headers = maps.Clone(d.Headers)
+	kept := maps.Clone(ladderHeaders)
+	for n := 1; ; n *= 2 {
+		dropped := names[:min(n, len(names))]
+		for _, name := range dropped {
+			delete(incomplete.Headers, name)
+			delete(kept, name)
+		}
+		what := fmt.Sprintf("the largest %d, beginning with %.32q (no room in a frame)", len(dropped), dropped[:min(len(dropped), 3)])
+		kept[HeaderFailureReason] = wire.Truncate(wire.DroppedHeadersReason+what+"; the last error: "+reason, maxReasonBytes)
+		err := w.sendToFailedQueue(ctx, &incomplete, kept)
+		if err == nil {
+			w.logger.Error("ladder: message goes to the failed queue without some of its headers",
+				"queue", d.Queue, "message_id", d.MessageId, "headers", what)
+		}
+		if !failsOurChecks(err) || len(dropped) == len(names) {
+			return err
+		}
+	}
+}
+
+// failsOurChecks reports whether the publisher, and not the broker, has found a message invalid.
+func failsOurChecks(err error) bool {
+	_, byBroker := errors.AsType[*amqp.Error](err)
+	return errors.Is(err, ErrInvalidMessage) && !byBroker
 }
 
 // cannotBeSent reports whether the message itself caused err, so that resending cannot help.

@@ -1,9 +1,11 @@
 package wire
 
 import (
+	"cmp"
 	"crypto/rand"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -79,8 +81,12 @@ func copyHeaders(headers amqp.Table, ladderHeaders int) (amqp.Table, error) {
 		}
 		copies[key] = copied
 	}
-	if ladderHeaders > 0 && len(copies) > MaxHeaders {
-		return nil, fmt.Errorf("%w: it has %d headers; the maximum is %d", confirm.ErrInvalidMessage, len(copies), MaxHeaders)
+	limit := MaxHeaders
+	if ladderHeaders == 0 {
+		limit = table.MaxElements
+	}
+	if len(copies) > limit {
+		return nil, fmt.Errorf("%w: it has %d headers; the maximum is %d", confirm.ErrInvalidMessage, len(copies), limit)
 	}
 	return copies, nil
 }
@@ -130,6 +136,19 @@ func FrameSize(msg *amqp.Publishing) int {
 		size += 8
 	}
 	return size
+}
+
+// LargestFirst returns the names of headers, sorted by their size after MakeStreamSafe.
+func LargestFirst(headers amqp.Table) []string {
+	sizes := make(map[string]int, len(headers))
+	for name, value := range headers {
+		alone := amqp.Publishing{Headers: amqp.Table{name: value}}
+		MakeStreamSafe(&alone, true)
+		sizes[name] = table.Size(alone.Headers)
+	}
+	return slices.SortedFunc(maps.Keys(headers), func(a, b string) int {
+		return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a, b))
+	})
 }
 
 // PriorityDelaysExpiry reports whether a message with a priority can expire late on a RabbitMQ

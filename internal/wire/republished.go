@@ -92,7 +92,7 @@ func (m *Republished) CheckComplete(reason string) error {
 	case cut:
 		return fmt.Errorf("%w: it would lose headers that cannot be read: %s", confirm.ErrInvalidMessage, what)
 	case m.Target == ToQueue && strings.HasPrefix(reason, DroppedHeadersReason):
-		return fmt.Errorf("%w: %s lacks headers that could not be read; `ladder failed replay --incomplete` sends it without them",
+		return fmt.Errorf("%w: %s lacks headers that could not be read or stored; `ladder failed replay --incomplete` sends it without them",
 			confirm.ErrInvalidMessage, DescribeMessage(m.Delivery.MessageId))
 	}
 	return nil
