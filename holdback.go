@@ -10,7 +10,6 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder/internal/gate"
-	"github.com/rabbitladder/ladder/internal/safe"
 	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
@@ -82,17 +81,11 @@ func (r *holdReporter) ended(h gate.Hold, lasted time.Duration, why string) {
 }
 
 func (r *holdReporter) notify(forQueue func(HoldBackObserver, HoldBackEvent), forKey func(KeyObserver, HoldBackEvent), e HoldBackEvent) {
-	err := safe.Call(func() error {
-		if o, ok := r.observer.(HoldBackObserver); ok && !r.byKey {
-			forQueue(o, e)
-		}
-		if o, ok := r.observer.(KeyObserver); ok && r.byKey {
-			forKey(o, e)
-		}
-		return nil
-	})
-	if err != nil {
-		r.logger.Error("ladder: the Observer panicked", "queue", r.queue, "error", err)
+	if o, ok := r.observer.(HoldBackObserver); ok && !r.byKey {
+		forQueue(o, e)
+	}
+	if o, ok := r.observer.(KeyObserver); ok && r.byKey {
+		forKey(o, e)
 	}
 }
 

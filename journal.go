@@ -13,7 +13,6 @@ import (
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/gate"
 	"github.com/rabbitladder/ladder/internal/journal"
-	"github.com/rabbitladder/ladder/internal/safe"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/suggest"
 )
@@ -105,13 +104,7 @@ func (l *Ladder) newJournalRecorder(config ConsumerConfig) *journalRecorder {
 		OnDrop: func(notes int, cause error) {
 			logger.Warn("ladder: notes for the journal were dropped", "stream", name, "notes", notes, "error", cause, suggest.Key, l.inspectCommand())
 			if o, ok := observer.(JournalObserver); ok {
-				err := safe.Call(func() error {
-					o.NotesDropped(JournalEvent{Stream: name, Notes: notes, Err: cause})
-					return nil
-				})
-				if err != nil {
-					logger.Error("ladder: the Observer panicked", "stream", name, "error", err)
-				}
+				o.NotesDropped(JournalEvent{Stream: name, Notes: notes, Err: cause})
 			}
 		},
 	})

@@ -2,16 +2,21 @@ package ladder
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/safe"
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
 // An Observer is notified of what a [Publisher] or [Consumer] does, for metrics and traces. The
 // Observer's methods must return quickly, because they run on the goroutine that does the work. No
 // locks are held during a call. Embed [NopObserver] to implement only some of the methods.
+//
+// A panic in a method is logged with its stack, and the work goes on. After a panic in Publishing,
+// the message is sent with the headers that Publishing has added so far.
 //
 // Future versions will add no methods to Observer. New events come as optional interfaces that an
 // Observer can also implement.
@@ -210,6 +215,82 @@ type ConnectionEvent struct {
 	Err error
 	// Reason is the broker's reason for blocking the connection.
 	Reason string
+}
+
+// A safeObserver passes each event on to the user's Observer, and logs a panic. It has all optional
+// interfaces, and drops the events for those that the user's Observer lacks.
+type safeObserver struct {
+	user   Observer
+	logger *slog.Logger
+}
+
+// call runs a method of the user's Observer. Attributes are allocated even if nothing is logged, so
+// the events of a publish have none.
+func (o *safeObserver) call(method func(), attributes ...any) {
+	safe.Do(o.logger, "the Observer", method, attributes...)
+}
+
+func (o *safeObserver) Publishing(ctx context.Context, m OutgoingMessage) (derived context.Context) {
+	o.call(func() { derived = o.user.Publishing(ctx, m) }) //nolint:fatcontext // the function runs once
+	return derived
+}
+
+func (o *safeObserver) Published(ctx context.Context, e PublishEvent) {
+	o.call(func() { o.user.Published(ctx, e) })
+}
+
+func (o *safeObserver) Handled(ctx context.Context, e HandleEvent) {
+	o.call(func() { o.user.Handled(ctx, e) }, "queue", e.Queue, "message_id", e.MessageID)
+}
+
+func (o *safeObserver) ConnectionUp(e ConnectionEvent) {
+	o.call(func() { o.user.ConnectionUp(e) }, "connection", e.Connection)
+}
+
+func (o *safeObserver) ConnectionLost(e ConnectionEvent) {
+	o.call(func() { o.user.ConnectionLost(e) }, "connection", e.Connection)
+}
+
+func (o *safeObserver) ConnectionClosed(e ConnectionEvent) {
+	o.call(func() { o.user.ConnectionClosed(e) }, "connection", e.Connection)
+}
+
+func (o *safeObserver) Blocked(e ConnectionEvent) {
+	o.call(func() { o.user.Blocked(e) }, "connection", e.Connection)
+}
+
+func (o *safeObserver) Unblocked(e ConnectionEvent) {
+	o.call(func() { o.user.Unblocked(e) }, "connection", e.Connection)
+}
+
+func (o *safeObserver) HoldBackBegan(e HoldBackEvent) {
+	if user, ok := o.user.(HoldBackObserver); ok {
+		o.call(func() { user.HoldBackBegan(e) }, "queue", e.Queue)
+	}
+}
+
+func (o *safeObserver) HoldBackEnded(e HoldBackEvent) {
+	if user, ok := o.user.(HoldBackObserver); ok {
+		o.call(func() { user.HoldBackEnded(e) }, "queue", e.Queue)
+	}
+}
+
+func (o *safeObserver) KeyHoldBegan(e HoldBackEvent) {
+	if user, ok := o.user.(KeyObserver); ok {
+		o.call(func() { user.KeyHoldBegan(e) }, "queue", e.Queue)
+	}
+}
+
+func (o *safeObserver) KeyHoldEnded(e HoldBackEvent) {
+	if user, ok := o.user.(KeyObserver); ok {
+		o.call(func() { user.KeyHoldEnded(e) }, "queue", e.Queue)
+	}
+}
+
+func (o *safeObserver) NotesDropped(e JournalEvent) {
+	if user, ok := o.user.(JournalObserver); ok {
+		o.call(func() { user.NotesDropped(e) }, "stream", e.Stream)
+	}
 }
 
 func sessionEvents(connection string, o Observer) session.Events {

@@ -318,3 +318,16 @@ func TestPublishAllocations(t *testing.T) { //nolint:paralleltest // see above
 		_ = p.PublishDelayed(ctx, "work", 42*time.Second, msg)
 	}), 7.0)
 }
+
+// Not parallel: AllocsPerRun counts the allocations of the whole process.
+func TestPublishAllocationsWithAnObserver(t *testing.T) { //nolint:paralleltest // see above
+	config := ladder.PublisherConfig{Connection: &ladder.Connection{Observer: ladder.NopObserver{}}}
+	p, err := internals.NewPublisher(mustLadder(t, ladder.Config{}), config, routing{})
+	require.NoError(t, err)
+	ctx := testwait.Context(t)
+	msg := amqp.Publishing{MessageId: "m", Timestamp: time.Now(), Headers: amqp.Table{"own": "header"}, Body: []byte("body")}
+	// The number without the guard against panics.
+	assert.LessOrEqual(t, testing.AllocsPerRun(1000, func() {
+		_ = p.PublishDelayed(ctx, "work", 42*time.Second, msg)
+	}), 8.0)
+}
