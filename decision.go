@@ -25,10 +25,11 @@ type decision struct {
 	slack           time.Duration // how much longer the retry may wait, even without Config.Slack
 	countsAsAttempt bool
 	policyGaveUp    bool
-	deferred        bool   // the message waits for its customer key, or for the end of a pause
-	failedProbe     bool   // the attempt tested whether an outage is over, and the dependency was still down
-	reason          string // why the attempt failed
-	delayWarning    string // why the requested delay was changed, for the log
+	policyPanic     *PanicError // or nil
+	deferred        bool        // the message waits for its customer key, or for the end of a pause
+	failedProbe     bool        // the attempt tested whether an outage is over, and the dependency was still down
+	reason          string      // why the attempt failed
+	delayWarning    string      // why the requested delay was changed, for the log
 }
 
 // decide reports the result of an attempt to the circuit breaker, and returns what to do with the
@@ -42,12 +43,12 @@ func (w *worker) decide(lifetimes consume.Lifetimes, d *Delivery, permit gate.Pe
 	var v decision
 	switch {
 	case interrupted || !permit.Granted(): // the result says nothing about the dependency
-		v = w.ladder.applyRetryPolicy(w.config.Retry, d.Attempt, err, interrupted)
+		v = w.applyRetryPolicy(d, err, interrupted)
 	case unavailable:
 		v = w.decideUnavailable(d, permit, err, downFor)
 	default: // any other error says that the dependency is available, as a success does
 		permit.ReportAvailable()
-		v = w.ladder.applyRetryPolicy(w.config.Retry, d.Attempt, err, false)
+		v = w.applyRetryPolicy(d, err, false)
 	}
 	if v.outcome != OutcomeRetried {
 		return v
@@ -70,7 +71,7 @@ func (w *worker) decideUnavailable(d *Delivery, permit gate.Permit, err error, d
 			return w.decideSpared(d, err, postponement)
 		}
 	}
-	return w.ladder.applyRetryPolicy(w.config.Retry, d.Attempt, err, false)
+	return w.applyRetryPolicy(d, err, false)
 }
 
 // decideHeldBack is for a failure that does not count because the breaker is tripped. A message
@@ -95,10 +96,12 @@ func (w *worker) decideSpared(d *Delivery, err error, postponement time.Duration
 	if hasShortDelays(policy) {
 		return postponed
 	}
-	if byPolicy := w.ladder.applyRetryPolicy(policy, d.Attempt, err, false); !byPolicy.policyGaveUp {
+	if byPolicy := w.applyRetryPolicy(d, err, false); !byPolicy.policyGaveUp {
 		return byPolicy
 	}
-	if lastDelay, retry, _ := callPolicy(policy, d.Attempt-1, err); retry {
+	lastDelay, retry, panicked := callPolicy(policy, d.Attempt-1, err)
+	w.logPolicyPanic(d, panicked)
+	if retry {
 		return w.withDelayOfAtLeast(postponed, lastDelay)
 	}
 	return postponed
@@ -134,6 +137,21 @@ func (w *worker) withinMaxAge(v decision, d *Delivery, endedAt time.Time) decisi
 	return v
 }
 
+// applyRetryPolicy applies the consumer's policy to a message, and logs if the policy panics.
+func (w *worker) applyRetryPolicy(d *Delivery, err error, interrupted bool) decision {
+	v := w.ladder.applyRetryPolicy(w.config.Retry, d.Attempt, err, interrupted)
+	w.logPolicyPanic(d, v.policyPanic)
+	return v
+}
+
+// logPolicyPanic does nothing if panicked is nil.
+func (w *worker) logPolicyPanic(d *Delivery, panicked *PanicError) {
+	if panicked != nil {
+		w.logger.Error("ladder: the retry policy panicked",
+			"queue", d.Queue, "message_id", d.MessageId, "panic", panicked.Value, "stack", string(panicked.Stack))
+	}
+}
+
 // applyRetryPolicy decides by the handler's result alone, without regard to outages. Set
 // interrupted if a shutdown ended the attempt.
 func (l *Ladder) applyRetryPolicy(policy RetryPolicy, attempt int, err error, interrupted bool) decision {
@@ -153,7 +171,8 @@ func (l *Ladder) applyRetryPolicy(policy RetryPolicy, attempt int, err error, in
 	delay, retry, panicked := callPolicy(policy, attempt, err)
 	switch {
 	case panicked != nil:
-		failed.reason = fmt.Sprintf("the retry policy panicked: %v; the handler's error: %s", panicked, reason)
+		failed.reason = fmt.Sprintf("the retry policy panicked: %v; the handler's error: %s", panicked.Value, reason)
+		failed.policyPanic = panicked
 		return failed
 	case !retry:
 		failed.policyGaveUp = true

@@ -9,6 +9,7 @@ import (
 	"math/bits"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -142,4 +143,27 @@ func TestExactDelaysOfRetriesDoNotMove(t *testing.T) {
 		assert.Equal(t, delay, v.delay)
 		assert.Zero(t, v.slack)
 	}
+}
+
+type panickingPolicy struct{}
+
+func (panickingPolicy) Next(int, error) (time.Duration, bool) { panic("a bug") }
+
+func TestPanicOfARetryPolicyIsLoggedWithItsStack(t *testing.T) {
+	t.Parallel()
+	l, err := New(Config{})
+	require.NoError(t, err)
+	var log strings.Builder
+	connection := &Connection{Logger: slog.New(slog.NewTextHandler(&log, nil))}
+	sender := &strictSender{t: t, peer: confirm.Peer{FrameSize: defaultFrame}}
+	publisher, err := internals{}.NewPublisher(l, PublisherConfig{Connection: connection}, sender)
+	require.NoError(t, err)
+	config := ConsumerConfig{Connection: connection, Queue: "orders", Retry: panickingPolicy{}}
+	w, _, err := internals{}.NewWorker(l, config, func(context.Context, *Delivery) error { return assert.AnError }, publisher)
+	require.NoError(t, err)
+
+	w.Handle(t.Context(), amqp.Delivery{Acknowledger: new(settlementCounter)})
+	assert.Regexp(t, `the retry policy panicked" queue=orders .*panic="a bug" stack=.*panickingPolicy`, log.String())
+	require.Len(t, sender.stored, 1)
+	assert.Contains(t, sender.stored[0].Headers[HeaderFailureReason], "the retry policy panicked: a bug")
 }
