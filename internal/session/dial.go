@@ -226,9 +226,8 @@ func dialURL(ctx context.Context, config Config, url string) (*Session, error) {
 				return frames, nil
 			}
 			client := tls.Client(socket, secure)
-			frames = newHeaderFilter(client)
-			// HandshakeContext would wait for a callback of the tls.Config that hangs.
-			return frames, await.Call(ctx, func() error { return client.HandshakeContext(ctx) })
+			frames = newHeaderFilter(safeTLSConn{client})
+			return frames, callUser(ctx, func() error { return client.HandshakeContext(ctx) })
 		},
 	}
 	if amqpConfig.SASL, err = authMechanisms(ctx, config, url, properties); err != nil {
@@ -236,7 +235,12 @@ func dialURL(ctx context.Context, config Config, url string) (*Session, error) {
 	}
 	// Always pass the scheme amqp. The Dial function above chooses the port and sets up TLS. With
 	// the scheme amqps, amqp091-go would add a second layer of TLS.
-	conn, err := amqp.DialConfig("amqp"+url[len(uri.Scheme):], amqpConfig)
+	plainURL := "amqp" + url[len(uri.Scheme):]
+	var conn *amqp.Connection
+	err = safe.Call(func() (err error) { // the login calls the methods of the user's mechanisms
+		conn, err = amqp.DialConfig(plainURL, amqpConfig)
+		return err
+	})
 	if !stopWatching() && err == nil {
 		err = context.DeadlineExceeded // ctx has ended, so the AfterFunc above closes the socket
 	}
@@ -256,6 +260,24 @@ func dialURL(ctx context.Context, config Config, url string) (*Session, error) {
 	}
 	frames.frameSize.Store(int64(conn.Config.FrameSize))
 	return &Session{conn: conn, socket: socket, frames: frames, url: url, config: config}, nil
+}
+
+// callUser runs code that calls a function of the user, such as a callback of a tls.Config. A panic
+// becomes an error. callUser returns when ctx ends, even if the function hangs.
+func callUser(ctx context.Context, call func() error) error {
+	return await.Call(ctx, func() error { return safe.Call(call) })
+}
+
+// A safeTLSConn returns a panic as the error of a read. A tls.Conn calls the user's functions after
+// the handshake too, for a session ticket or a renegotiation.
+type safeTLSConn struct{ net.Conn }
+
+func (c safeTLSConn) Read(b []byte) (n int, err error) {
+	err = safe.Call(func() (err error) {
+		n, err = c.Conn.Read(b)
+		return err
+	})
+	return n, err
 }
 
 // tlsFor returns the TLS configuration for a URL by the same rules as amqp091-go, or nil if the
@@ -340,7 +362,7 @@ func callSASL(ctx context.Context, config Config) ([]amqp.Authentication, error)
 		mechanisms, err = config.SASL(ctx)
 		return err
 	}
-	if err := await.Call(ctx, func() error { return safe.Call(call) }); err != nil {
+	if err := callUser(ctx, call); err != nil {
 		return nil, fmt.Errorf("Connection.SASL: %w", err)
 	}
 	return mechanisms, nil

@@ -15,6 +15,21 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+type faultyMechanism struct{ fault func() }
+
+func (faultyMechanism) Mechanism() string { return "PLAIN" }
+
+func (m faultyMechanism) Response() string {
+	m.fault()
+	return ""
+}
+
+// A faultyCache gets its tickets after the handshake, on the goroutine that reads the connection.
+type faultyCache struct{ fault func() }
+
+func (faultyCache) Get(string) (*tls.ClientSessionState, bool) { return nil, false }
+func (c faultyCache) Put(string, *tls.ClientSessionState)      { c.fault() }
+
 // Each case calls fault() in a function of the user that runs while a connection opens.
 func TestCallbackThatHangsOrPanicsFailsOneAttempt(t *testing.T) {
 	t.Parallel()
@@ -26,26 +41,37 @@ func TestCallbackThatHangsOrPanicsFailsOneAttempt(t *testing.T) {
 	inTLS := func(config *Config, fault func()) {
 		config.TLS.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { fault(); return new(tls.Certificate), nil }
 	}
+	inMechanism := func(config *Config, fault func()) {
+		config.SASL = func(context.Context) ([]amqp.Authentication, error) {
+			return []amqp.Authentication{faultyMechanism{fault: fault}}, nil
+		}
+	}
+	inSessionCache := func(config *Config, fault func()) { config.TLS.ClientSessionCache = faultyCache{fault} }
+	bug := func() { panic("a bug") }
 	hang := func() { time.Sleep(time.Hour) }
 	for name, c := range map[string]struct {
 		install func(*Config, func())
 		fault   func()
 		warning string
 	}{
-		"SASL hangs":  {inSASL, hang, "Connection.SASL: context deadline exceeded"},
-		"SASL panics": {inSASL, func() { panic("a bug") }, "Connection.SASL: panic: a bug"},
-		"TLS hangs":   {inTLS, hang, "context deadline exceeded"},
+		"SASL hangs":             {inSASL, hang, "Connection.SASL: context deadline exceeded"},
+		"SASL panics":            {inSASL, bug, "Connection.SASL: panic: a bug"},
+		"TLS hangs":              {inTLS, hang, "context deadline exceeded"},
+		"TLS panics":             {inTLS, bug, "panic: a bug.*goroutine"},
+		"a mechanism panics":     {inMechanism, bug, "panic: a bug.*goroutine"},
+		"a session cache panics": {inSessionCache, bug, "panic: a bug.*goroutine"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				b := new(tokenBroker)
+				var wantsTickets bool
 				config := Config{
 					URLs: []string{"amqps://localhost?heartbeat=0"}, DialTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second,
 					TLS: &tls.Config{InsecureSkipVerify: true},
 					Dial: func(context.Context, string, string) (net.Conn, error) {
 						client, server := net.Pipe()
-						go b.serve(tls.Server(server, &tls.Config{Certificates: web.TLS.Certificates, ClientAuth: tls.RequestClientCert, SessionTicketsDisabled: true}))
+						go b.serve(tls.Server(server, &tls.Config{Certificates: web.TLS.Certificates, ClientAuth: tls.RequestClientCert, SessionTicketsDisabled: !wantsTickets}))
 						return client, nil
 					},
 				}
@@ -55,6 +81,7 @@ func TestCallbackThatHangsOrPanicsFailsOneAttempt(t *testing.T) {
 						c.fault()
 					}
 				})
+				wantsTickets = config.TLS.ClientSessionCache != nil
 				patient := NewReconnector(config, slog.New(slog.NewTextHandler(b, nil)), Events{})
 				closing := NewReconnector(config, slog.New(slog.DiscardHandler), Events{})
 				synctest.Wait()
