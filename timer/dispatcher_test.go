@@ -20,7 +20,7 @@ func withDispatcher(t *testing.T, claim claimFunc, test func(context.Context, *t
 		t.Helper()
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
-		relay := &Relay{publisher: b.Publisher(), observer: NopObserver{}}
+		relay := &Relay{publisher: b.Publisher()}
 		ran := false
 		relay.runDispatcher(ctx, claim, newByteBudget(time.Hour), func(ctx context.Context, d *dispatcher) (time.Duration, error) {
 			test(ctx, t, d)
@@ -117,7 +117,7 @@ func TestANackKeepsADestinationCongested(t *testing.T) {
 func TestALeaseStaysListedUntilItsOutcomeIsRecorded(t *testing.T) {
 	t.Parallel()
 	d := &dispatcher{
-		Relay:    &Relay{observer: NopObserver{}},
+		Relay:    new(Relay),
 		outcomes: make(chan outcome, 1),
 		inFlight: map[string]int{},
 	}

@@ -54,7 +54,7 @@ func RecordGroups(ctx context.Context, t *Timers, pool *pgxpool.Pool, config Rel
 		timers:   t,
 		pool:     withoutReserve(pool),
 		logger:   cmp.Or(config.Logger, slog.New(slog.DiscardHandler)),
-		observer: cmp.Or[Observer](config.Observer, NopObserver{}),
+		observer: safeObserver{user: config.Observer, logger: config.Logger},
 	}
 	d := &dispatcher{Relay: relay, inFlight: map[string]int{}}
 	all := outcome{recorded: func() {}}

@@ -1,10 +1,16 @@
 package timer
 
-import "time"
+import (
+	"log/slog"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/safe"
+)
 
 // An Observer receives the events of a [Relay], for metrics. The methods are called from the
 // relay's goroutines and must return quickly. Embed [NopObserver] to implement only some methods.
-// Package ladderotel has an Observer for OpenTelemetry.
+// Package ladderotel has an Observer for OpenTelemetry. A panic in a method is logged with its
+// stack, and the relay goes on.
 //
 // Future releases will not add methods to Observer. New events will come as optional interfaces,
 // such as [SkipObserver].
@@ -46,4 +52,46 @@ type StoppedObserver interface {
 type SkipObserver interface {
 	// RunsSkipped is called when Recurring.SkipLate drops one or more runs of a schedule.
 	RunsSkipped(destination string)
+}
+
+// A safeObserver passes each event on to the user's Observer, and logs a panic. It drops the events
+// that the user's Observer has no method for. The zero value drops all events.
+type safeObserver struct {
+	user   Observer // or nil
+	logger *slog.Logger
+}
+
+func (o safeObserver) call(method func()) {
+	if o.user != nil {
+		safe.Do(o.logger, "the Observer", method)
+	}
+}
+
+func (o safeObserver) TimerSent(destination string, late time.Duration) {
+	o.call(func() { o.user.TimerSent(destination, late) })
+}
+
+func (o safeObserver) TimerFailed(destination string, err error) {
+	o.call(func() { o.user.TimerFailed(destination, err) })
+}
+
+func (o safeObserver) TimersWaiting(pending int64, overdue time.Duration) {
+	o.call(func() { o.user.TimersWaiting(pending, overdue) })
+}
+
+func (o safeObserver) countsStopped() bool {
+	_, ok := o.user.(StoppedObserver)
+	return ok
+}
+
+func (o safeObserver) TimersStopped(unsendable, paused int64) {
+	if user, ok := o.user.(StoppedObserver); ok {
+		o.call(func() { user.TimersStopped(unsendable, paused) })
+	}
+}
+
+func (o safeObserver) RunsSkipped(destination string) {
+	if user, ok := o.user.(SkipObserver); ok {
+		o.call(func() { user.RunsSkipped(destination) })
+	}
 }

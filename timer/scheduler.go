@@ -172,9 +172,7 @@ func (s *scheduler) reportSkipped(ctx context.Context, due dueSchedules) {
 	first := due.skipped[0]
 	s.logger.WarnContext(ctx, "timer relay: dropped runs that were later than SkipLate",
 		"schedules", len(due.skipped), "destination", due.destinations[first], "key", due.keys[first])
-	if observer, ok := s.observer.(SkipObserver); ok {
-		for _, i := range due.skipped {
-			observer.RunsSkipped(due.destinations[i])
-		}
+	for _, i := range due.skipped {
+		s.observer.RunsSkipped(due.destinations[i])
 	}
 }

@@ -108,8 +108,7 @@ type monitor struct {
 func (m *monitor) report(ctx context.Context) (time.Duration, error) {
 	err := m.measure(ctx)
 	overdue := m.status.Overdue
-	stopped, countsStopped := m.observer.(StoppedObserver)
-	if !countsStopped {
+	if !m.observer.countsStopped() {
 		overdue = max(overdue, m.status.stoppedLateness)
 	}
 	// While the relay lacks permission to run the schedules, count that time as lateness. No other
@@ -119,9 +118,7 @@ func (m *monitor) report(ctx context.Context) (time.Duration, error) {
 	}
 	// While the database does not answer, assume that timers have been due since its last answer.
 	m.observer.TimersWaiting(m.pending, overdue+time.Since(m.measuredAt))
-	if countsStopped {
-		stopped.TimersStopped(m.status.Unsendable, m.status.Paused)
-	}
+	m.observer.TimersStopped(m.status.Unsendable, m.status.Paused)
 	return reportInterval, err
 }
 
