@@ -2,11 +2,14 @@ package timer
 
 import (
 	"context"
+	"log/slog"
 	"reflect"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/rabbitladder/ladder/internal/safe"
 )
 
 // A connection can turn read-only for two reasons. After a switchover, it still leads to the former
@@ -81,7 +84,10 @@ func (c *writeCheckSet) start(ctx context.Context, pool checkablePool) <-chan st
 	go func() {
 		defer stopWaiting()
 		forget := func() { c.current.Delete(key) }
-		if resetIfWritable(ctx, pool) {
+		var wasReset bool
+		// The pool can be a user's wrapper, and a user's call has no logger.
+		safe.Do(slog.Default(), "the check of a read-only pool", func() { wasReset = resetIfWritable(ctx, pool) })
+		if wasReset {
 			forget()
 		} else {
 			time.AfterFunc(recheckDelay, forget)

@@ -257,3 +257,24 @@ func TestAMockOfAPoolIsResetAtOnce(t *testing.T) {
 		require.Equal(t, 2, *mock.resets, name)
 	}
 }
+
+// A panickingPool is a user's wrapper of a pool, with a bug.
+type panickingPool struct {
+	*pgxpool.Pool
+	resets atomic.Int32
+}
+
+func (p *panickingPool) Reset() {
+	if p.resets.Add(1) == 1 {
+		panic("a bug")
+	}
+	p.Pool.Reset()
+}
+
+func TestAPanicOfAPoolFailsOneCheck(t *testing.T) {
+	t.Parallel()
+	s := newReadOnlySite(t)
+	pool := &panickingPool{Pool: s.pool}
+	require.Eventually(t, func() bool { return s.write(t.Context(), pool) == nil }, testwait.Limit, 20*time.Millisecond)
+	require.EqualValues(t, 2, pool.resets.Load())
+}
