@@ -1,7 +1,6 @@
 package middleware
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -10,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/safe"
 )
 
 // A Claimer remembers which messages have been handled. [Deduplicate] uses it to skip duplicates.
@@ -86,7 +86,7 @@ func Deduplicate(claimer Claimer, logger *slog.Logger) func(ladder.Handler) ladd
 	if claimer == nil {
 		panic("middleware: Deduplicate: the Claimer is nil")
 	}
-	logger = cmp.Or(logger, slog.Default())
+	logger = safe.Logger(logger)
 	return func(handler ladder.Handler) ladder.Handler {
 		return func(ctx context.Context, d *ladder.Delivery) (err error) {
 			if d.MessageId == "" {
@@ -113,7 +113,7 @@ func Deduplicate(claimer Claimer, logger *slog.Logger) func(ladder.Handler) ladd
 				defer cancel()
 				if handled {
 					complete := func() error { return claimer.Complete(ctx, key, holder) }
-					if failed := callWithRecover(ctx, complete); failed != nil {
+					if failed := safe.Call(complete); failed != nil {
 						logger.ErrorContext(ctx, "ladder: completing a claim failed", "key", key, "error", failed)
 					}
 					return

@@ -159,3 +159,22 @@ func TestDeduplicateWithAPanickingClaimer(t *testing.T) {
 		require.ErrorIs(t, handler(t.Context(), &ladder.Delivery{Queue: "work", Delivery: amqp.Delivery{MessageId: "1"}}), result)
 	}
 }
+
+func TestDeduplicateLogsTheStackOfAPanicInComplete(t *testing.T) {
+	t.Parallel()
+	var log bytes.Buffer
+	deduplicate := middleware.Deduplicate(panickingClaimer{new(laddertest.Claimer)}, slog.New(slog.NewTextHandler(&log, nil)))
+	handler := deduplicate(func(context.Context, *ladder.Delivery) error { return nil })
+	require.NoError(t, handler(t.Context(), dedupDelivery("m")))
+	assert.Contains(t, log.String(), "panickingClaimer.Complete")
+}
+
+type panickingWriter struct{}
+
+func (panickingWriter) Write([]byte) (int, error) { panic("a bug") }
+
+func TestDeduplicateAcknowledgesADuplicateIfItsLoggerPanics(t *testing.T) {
+	t.Parallel()
+	deduplicate := middleware.Deduplicate(&fakeClaimer{first: false}, slog.New(slog.NewTextHandler(panickingWriter{}, nil)))
+	assert.NoError(t, deduplicate(nil)(t.Context(), dedupDelivery("m")))
+}
