@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/url"
 	"strings"
@@ -32,6 +33,8 @@ type Config struct {
 	// TLS configures https, and must be nil for an http URL. If TLS is nil, the client trusts the
 	// system's root certificates.
 	TLS *tls.Config
+	// Logger receives the panics of the callbacks in TLS. Defaults to slog.Default().
+	Logger *slog.Logger
 	// Timeout limits each request, including the time to read the answer. Defaults to 10 seconds.
 	Timeout time.Duration
 	// Accept, if not nil, checks that the client is allowed to use this cluster. The client calls
@@ -108,7 +111,7 @@ func New(config Config) (*Client, error) {
 	transport.MaxIdleConnsPerHost = maxConnections
 	transport.MaxConnsPerHost = maxConnections
 	if config.TLS != nil {
-		transport.TLSClientConfig = config.TLS.Clone()
+		transport.TLSClientConfig = withSafeCallbacks(config.TLS, config.Logger)
 	}
 	// Following a redirect could send the password in plain text, or turn a DELETE into a GET.
 	noRedirects := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
