@@ -195,6 +195,7 @@ func (w *worker) sendToLadder(ctx context.Context, d *Delivery, attempt int, hea
 			queue:       w.config.Queue,
 			viaEntry:    viaEntry,
 			renewal:     w.binder.Renewal(),
+			consumer:    w.binder.Lifetime(),
 		}
 		out.NackIsFinal = true
 		err := w.publisher.send(ctx, out)

@@ -75,6 +75,9 @@ type Binder struct {
 	checkInterval, renewInterval time.Duration
 	renewal                      Renewal
 
+	lifetime context.Context
+	stop     context.CancelFunc
+
 	mu      sync.Mutex // guards bindErr
 	bindErr error
 }
@@ -82,6 +85,7 @@ type Binder struct {
 // New returns the Binder of a queue. entries is nil if the ladder has no entry queues.
 func New(l Ladder, queue string, group *Group, entries *Entries, hints suggest.Program, logger *slog.Logger) *Binder {
 	names := entry.Of(l.String(), queue)
+	lifetime, stop := context.WithCancel(context.Background())
 	return &Binder{
 		ladder:           l,
 		queue:            queue,
@@ -94,8 +98,17 @@ func New(l Ladder, queue string, group *Group, entries *Entries, hints suggest.P
 		checkInterval:    defaultCheckInterval,
 		renewInterval:    defaultRenewInterval,
 		renewal:          make(Renewal, 1),
+		lifetime:         lifetime,
+		stop:             stop,
 	}
 }
+
+// Lifetime returns a context that ends with Stop. A session runs its setups in the background, so
+// those that bind the queue must do so [session.OnBehalfOf] this context.
+func (b *Binder) Lifetime() context.Context { return b.lifetime }
+
+// Stop ends the Lifetime. Call it when the consumer has finished its messages.
+func (b *Binder) Stop() { b.stop() }
 
 // EntryDestination returns the destination that routes retries through the entry queue.
 func (b *Binder) EntryDestination() string { return b.entryDestination }
@@ -265,6 +278,7 @@ type entrySetup struct{ binder *Binder }
 func (s entrySetup) SetUp(ctx context.Context, on *session.Session) error {
 	b := s.binder
 	defer b.entryDeferred.Store(false)
+	ctx = session.OnBehalfOf(ctx, b.lifetime)
 	if b.bindEach(ctx, on, b.queue, []string{b.ladder.RetryDestination(b.queue)}) == nil {
 		_ = b.bindEntry(ctx, on)
 	}

@@ -54,19 +54,24 @@ func callKindOf(ctx context.Context) CallKind {
 
 type callerKey struct{}
 
-// Detach returns a context that does not end with ctx, because that would drop a session that others
-// share. When ctx ends, a call in flight goes on, but later ones fail as if the session had ended.
-func Detach(ctx context.Context) context.Context {
-	return context.WithValue(context.WithoutCancel(ctx), callerKey{}, ctx)
+// OnBehalfOf returns a context for calls that are made for a caller who may stop. When the caller's
+// context ends, a call in flight goes on, but later ones fail as if the session had ended.
+func OnBehalfOf(ctx, caller context.Context) context.Context {
+	return context.WithValue(ctx, callerKey{}, caller)
 }
 
-// Uninterrupted returns a context whose calls begin even after the context that was passed to Detach
-// has ended. Use it for the calls that complete a change.
+// Detach returns a context for calls [OnBehalfOf] ctx. It does not end with ctx, because that would
+// drop a session that others share.
+func Detach(ctx context.Context) context.Context {
+	return OnBehalfOf(context.WithoutCancel(ctx), ctx)
+}
+
+// Uninterrupted undoes [OnBehalfOf], for the calls that complete a change.
 func Uninterrupted(ctx context.Context) context.Context {
 	return context.WithValue(ctx, callerKey{}, nil)
 }
 
-// callerErr returns an error if ctx comes from Detach, and the original context has ended.
+// callerErr returns an error if the calls of ctx are made [OnBehalfOf] a caller who has stopped.
 func callerErr(ctx context.Context) error {
 	if caller, ok := ctx.Value(callerKey{}).(context.Context); ok && caller.Err() != nil {
 		return NotConnected(caller.Err())

@@ -132,3 +132,16 @@ func TestInterruptedRenewalStillFollowsAnIsolation(t *testing.T) {
 		assert.Equal(s.t, whileNotIsolated-1, s.workBindings(), "the destination belongs to the entry queue")
 	})
 }
+
+// The first retry on a connection binds the queue too.
+func TestBindingsOfARetryEndWithRun(t *testing.T) {
+	t.Parallel()
+	withNeighbour(t, func(s workSite) {
+		s.config.ShutdownTimeout = time.Second
+		_, stop := s.run(func(context.Context, *ladder.Delivery) error { return errHandler })
+		s.broker.update(func() { s.broker.bindDelay = 2 * time.Second })
+		s.send(1)
+		stop()
+		s.assertStaysAway(0)
+	})
+}
