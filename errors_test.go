@@ -69,7 +69,16 @@ func TestSafeToRetry(t *testing.T) {
 		assert.False(t, ladder.SafeToRetry(join(another, another)))
 	}
 	assert.False(t, ladder.SafeToRetry(fmt.Errorf("%w, and then %w", unsent, unknown)))
+
+	assert.True(t, ladder.SafeToRetry(opaqueError{unsent}))
+	assert.False(t, ladder.SafeToRetry(opaqueError{unknown}))
 }
+
+// An opaqueError shows its cause only to errors.As.
+type opaqueError struct{ cause error }
+
+func (o opaqueError) Error() string      { return o.cause.Error() }
+func (o opaqueError) As(target any) bool { return errors.As(o.cause, target) }
 
 // A chainError joins errors as libraries did before errors.Join: only Is and As reach each error.
 type chainError []error
