@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/rabbitladder/ladder/internal/safe"
 )
 
 // A cache holds one value that can be slow to load, such as the count of a million timers. The zero
@@ -145,7 +147,7 @@ func (c *cache[T]) invalidate() {
 type backgroundTasks struct {
 	mu      sync.Mutex
 	running map[context.Context]context.CancelFunc
-	group   workGroup
+	group   safe.Group
 }
 
 const backgroundTimeout = time.Minute
@@ -158,7 +160,7 @@ func (b *backgroundTasks) start(ctx context.Context, work func(context.Context),
 		b.running = map[context.Context]context.CancelFunc{}
 	}
 	b.running[ctx] = cancel
-	b.group.start("loading a part of the page", func() {
+	b.group.Go("loading a part of the page", func() {
 		defer b.forget(ctx)
 		defer cancel()
 		work(ctx)
@@ -178,5 +180,5 @@ func (b *backgroundTasks) stop() {
 		cancel()
 	}
 	b.mu.Unlock()
-	b.group.wait()
+	b.group.Wait()
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/safe"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
@@ -47,8 +48,8 @@ type extras struct {
 func (h *handler) startLoadingExtras(ctx context.Context, timeout time.Duration) func() extras {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	var s extras
-	group := workGroup{logger: h.logger}
-	group.start("waiting for the journal", func() {
+	group := safe.Group{Logger: h.logger}
+	group.Go("waiting for the journal", func() {
 		s.Journal, s.JournalErr = h.journalCache.get(ctx, &h.background, maxCacheAge, h.loadJournalSummary)
 		if errors.Is(s.JournalErr, context.DeadlineExceeded) {
 			s.JournalErr = errors.New("the journal has not answered yet")
@@ -57,15 +58,15 @@ func (h *handler) startLoadingExtras(ctx context.Context, timeout time.Duration)
 		}
 	}, func(err error) { s.JournalErr = err })
 	if h.Timers != nil {
-		group.start("waiting for the timers", func() {
+		group.Go("waiting for the timers", func() {
 			if o, err := h.timerCache.get(ctx, &h.background, maxCacheAge, h.loadTimerSummary); err == nil { // startTimerCheck reports database errors
 				s.TimerSummary = &o
 			}
-		}, onlyLog)
+		}, safe.OnlyLog)
 	}
 	return func() extras {
 		defer cancel()
-		group.wait()
+		group.Wait()
 		return s
 	}
 }

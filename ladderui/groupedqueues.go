@@ -9,6 +9,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/safe"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -114,13 +115,13 @@ func (h *handler) scanQueues(r *request, queues map[*groupedQueue]queueVersion) 
 	if len(queues) == 0 {
 		return
 	}
-	group := workGroup{logger: h.logger}
+	group := safe.Group{Logger: h.logger}
 	readers := make(chan struct{}, maxConcurrentScans)
 	began := time.Now()
 	o, closeConnections := inside.Of(h.Operator).ReusingConnections(r.Context(), h.Operator)
 	defer closeConnections()
 	for g, version := range queues {
-		group.start("grouping the messages", func() {
+		group.Go("grouping the messages", func() {
 			readers <- struct{}{}
 			defer func() { <-readers }()
 			if time.Since(began) > groupingTimeout {
@@ -132,7 +133,7 @@ func (h *handler) scanQueues(r *request, queues map[*groupedQueue]queueVersion) 
 			}
 		}, func(err error) { g.Queue.Err = err })
 	}
-	r.runWithProgress("Grouping the failed and parked messages.", group.wait)
+	r.runWithProgress("Grouping the failed and parked messages.", group.Wait)
 }
 
 // fillFromCache sets the groups of the queues whose cache entry can be used. It returns the queues

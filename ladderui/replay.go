@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/safe"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
@@ -151,8 +152,8 @@ func (h *handler) replayOrDrop(r *request, q queue, s selection, action messageA
 func (r *request) startCountdown(action messageAction) (stop func()) {
 	ctx, cancel := context.WithCancel(r.Context())
 	end := time.Now().Add(time.Duration(float64(len(action.keys)) / action.rate * float64(time.Second)))
-	group := workGroup{logger: r.logger}
-	group.start("the countdown of a replay", func() {
+	group := safe.Group{Logger: r.logger}
+	group.Go("the countdown of a replay", func() {
 		for ticks := time.Tick(time.Second); ctx.Err() == nil; {
 			rest := "The last ones are on their way, or wait for room in their queue."
 			if left := time.Until(end).Round(time.Second); left > 0 {
@@ -164,10 +165,10 @@ func (r *request) startCountdown(action messageAction) (stop func()) {
 			case <-ctx.Done():
 			}
 		}
-	}, onlyLog)
+	}, safe.OnlyLog)
 	return func() {
 		cancel()
-		group.wait()
+		group.Wait()
 	}
 }
 

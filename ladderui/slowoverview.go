@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/safe"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -90,8 +91,8 @@ const countsDelay = progressDelay / 2
 // nil after an error, which the inspection will report too.
 func (h *handler) startCounting(ctx context.Context) <-chan *ops.Report {
 	counted := make(chan *ops.Report, 1)
-	group := workGroup{logger: h.logger}
-	group.start("counting the queues", func() {
+	group := safe.Group{Logger: h.logger}
+	group.Go("counting the queues", func() {
 		defer close(counted)
 		select {
 		case <-ctx.Done():
@@ -100,6 +101,6 @@ func (h *handler) startCounting(ctx context.Context) <-chan *ops.Report {
 				counted <- report
 			}
 		}
-	}, onlyLog)
+	}, safe.OnlyLog)
 	return counted
 }

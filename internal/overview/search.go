@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -76,28 +75,28 @@ func (s Search) Run(ctx context.Context) (*Answer, error) {
 	var queues, journal, timers Answer
 	var brokerErr, databaseErr error
 	var progress searchProgress
-	var wg sync.WaitGroup
-	s.start(&wg, func() {
+	group := s.newGroup()
+	group.Go("the search", func() {
 		defer progress.isPlanned.Store(true)
 		queues, brokerErr = s.searchQueues(limited, &progress)
 	}, func(err error) {
 		queues = noQueueRead(describeError(err))
 		brokerErr = err
 	})
-	s.start(&wg, func() {
+	group.Go("the search", func() {
 		defer progress.done.Add(1)
 		journal = s.searchJournal(limited)
 	}, func(err error) {
 		journal.Places = journalGap(limited, err)
 	})
-	s.start(&wg, func() {
+	group.Go("the search", func() {
 		defer progress.done.Add(1)
 		timers, databaseErr = s.searchTimers(limited)
 	}, func(err error) {
 		timers.Places = databaseGap(limited, err)
 		databaseErr = err
 	})
-	s.showProgressUntil(wg.Wait, &progress)
+	s.showProgressUntil(group.Wait, &progress)
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
@@ -114,20 +113,8 @@ func (s Search) Run(ctx context.Context) (*Answer, error) {
 	return nil, brokerErr
 }
 
-// start runs a part of the search in a goroutine. If the part panics, start logs the panic, and
-// calls setGap in that goroutine. A scan that panics closes its connection, which requeues its
-// messages.
-func (s Search) start(wg *sync.WaitGroup, part func(), setGap func(error)) {
-	logger := inside.Of(s.Operator).Logger(s.Operator)
-	wg.Go(func() {
-		err := safe.Work(logger, "the search", func() error {
-			part()
-			return nil
-		})
-		if err != nil {
-			setGap(err)
-		}
-	})
+func (s Search) newGroup() *safe.Group {
+	return &safe.Group{Logger: inside.Of(s.Operator).Logger(s.Operator)}
 }
 
 type searchProgress struct {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/deadline"
@@ -178,10 +177,10 @@ func (s Search) runScans(ctx context.Context, scans []*queueScan, progress *sear
 	o, closeConnections := inside.Of(s.Operator).ReusingConnections(ctx, s.Operator)
 	defer closeConnections()
 	slots := make(chan struct{}, concurrentScans)
-	var wg sync.WaitGroup
+	group := s.newGroup() // a scan that panics closes its connection, which requeues its messages
 	for _, scan := range slices.Concat(full, empty) {
 		slots <- struct{}{}
-		s.start(&wg, func() {
+		group.Go("the search", func() {
 			defer func() { <-slots }()
 			defer progress.done.Add(1)
 			if why := s.lockAndScan(ctx, o, scan); why != "" {
@@ -192,7 +191,7 @@ func (s Search) runScans(ctx context.Context, scans []*queueScan, progress *sear
 			scan.setGap(describeError(err))
 		})
 	}
-	wg.Wait()
+	group.Wait()
 }
 
 // lockAndScan returns why the queue was not searched whole, or "".
