@@ -183,7 +183,7 @@ type attempt struct {
 	prevWriteDone <-chan struct{} // writeDone of the previous attempt, or nil
 	writeDone     chan struct{}   // closed when the write is finished or skipped
 	written       *list.Element   // in connection.progress
-	returnWatch   *returnWatch    // in channel.returns
+	watched       *watchedMessage // in channel.returns
 	stalled       chan struct{}   // closed when the write has not advanced for stallTimeout
 
 	// claimed is set by the attempt right before the write, or by the caller of send when that
@@ -239,7 +239,7 @@ func (a *attempt) run(ctx context.Context) {
 	pc.unconfirmed.Add(-1)
 	pc.stalled.Store(false)
 	pc.lastResponseAt.Store(time.Now().UnixNano())
-	switch tally := pc.returns.answered(a.returnWatch); {
+	switch tally := pc.returns.answered(a.watched); {
 	case !confirm.Acked():
 		a.outcome = nacked
 	case tally == nil:
@@ -275,7 +275,7 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 	routingKey, msg := a.message.Path.Stamp(key)
 	msg.Body = a.body
 	a.body = nil
-	a.returnWatch = pc.returns.watch(returnKey{id: msg.MessageId, exchange: exchange, key: routingKey})
+	a.watched = pc.returns.watch(returnKey{id: msg.MessageId, exchange: exchange, key: routingKey})
 	confirm, err := pc.channel.PublishWithDeferredConfirm(exchange, routingKey, true, false, msg)
 	if errors.Is(err, amqp.ErrClosed) {
 		// The channel closed before the last frame was written, so the message was not sent.

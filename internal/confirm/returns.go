@@ -19,15 +19,15 @@ import (
 type returnTracker struct {
 	pending <-chan amqp.Return
 
-	mu         sync.Mutex     // guards unanswered, with the tallies that are not complete
-	unanswered []*returnWatch // the oldest first
+	mu         sync.Mutex        // guards unanswered, with the tallies that are not complete
+	unanswered []*watchedMessage // the oldest first
 }
 
 // A returnKey is the part of a message that we compare with a return.
 type returnKey struct{ id, exchange, key string }
 
-// A returnWatch stands for a message from its write until its ack or nack.
-type returnWatch struct {
+// A watchedMessage has been written, and waits for its ack or nack.
+type watchedMessage struct {
 	key   returnKey
 	tally *returnTally // nil unless a return can belong to the message
 }
@@ -56,18 +56,18 @@ func (t *returnTally) outcome(end <-chan struct{}) outcome {
 }
 
 // watch must be called before a message is written.
-func (r *returnTracker) watch(key returnKey) *returnWatch {
+func (r *returnTracker) watch(key returnKey) *watchedMessage {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.countPending() // those returns can't belong to this message
-	w := &returnWatch{key: key}
+	w := &watchedMessage{key: key}
 	r.unanswered = append(r.unanswered, w)
 	return w
 }
 
 // answered must be called when a message is acked or nacked. The result is nil if no return can
 // belong to the message, whose own return would have come before its answer.
-func (r *returnTracker) answered(w *returnWatch) *returnTally {
+func (r *returnTracker) answered(w *watchedMessage) *returnTally {
 	r.mu.Lock() // another attempt may be taking this message's return from r.pending
 	defer r.mu.Unlock()
 	r.countPending()
@@ -99,7 +99,7 @@ func (r *returnTracker) countPending() {
 // count adds a return to the tally of its oldest candidate. The other candidates have the same
 // tally, or none yet.
 func (r *returnTracker) count(key returnKey) {
-	hasKey := func(w *returnWatch) bool { return w.key == key }
+	hasKey := func(w *watchedMessage) bool { return w.key == key }
 	oldest := slices.IndexFunc(r.unanswered, hasKey)
 	if oldest < 0 {
 		return

@@ -83,7 +83,7 @@ func TestCandidateStopsWaitingForAQueueThatDoesNotAnswer(t *testing.T) {
 func TestCertainOutcomesAreRightInAnyOrderOfAnswers(t *testing.T) {
 	t.Parallel()
 	type message struct {
-		watch      *returnWatch
+		watch      *watchedMessage
 		unroutable bool
 		tally      *returnTally
 	}

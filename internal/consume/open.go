@@ -10,9 +10,9 @@ import (
 	"github.com/rabbitladder/ladder/internal/await"
 )
 
-// An openSet holds a Subscriber's starts, renewals and subscriptions. Finish closes them all,
-// because other consumers can keep the connection open.
-type openSet struct {
+// openResources holds a Subscriber's starts, renewals and subscriptions. Finish closes them
+// all, because other consumers can keep the connection open.
+type openResources struct {
 	// setups counts the starts and the renewals of bindings. Their context comes from
 	// session.Detach, so in a shutdown they only finish the call that is in flight.
 	setups sync.WaitGroup
@@ -21,8 +21,8 @@ type openSet struct {
 	subscriptions map[*subscription]struct{}
 }
 
-// add keeps a subscription in the set until its channel has closed.
-func (o *openSet) add(s *subscription) {
+// add keeps a subscription until its channel has closed.
+func (o *openResources) add(s *subscription) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.subscriptions == nil {
@@ -36,7 +36,7 @@ func (o *openSet) add(s *subscription) {
 	})
 }
 
-func (o *openSet) forEach(f func(*subscription)) {
+func (o *openResources) forEach(f func(*subscription)) {
 	o.mu.Lock()
 	subscriptions := slices.Collect(maps.Keys(o.subscriptions))
 	o.mu.Unlock()
@@ -47,7 +47,7 @@ func (o *openSet) forEach(f func(*subscription)) {
 
 // startShutdownTimers starts two timers. One cancels the Handling contexts after 80% of the timeout,
 // and the other cancels the Sending contexts after 90%.
-func (o *openSet) startShutdownTimers(timeout time.Duration) (stop func()) {
+func (o *openResources) startShutdownTimers(timeout time.Duration) (stop func()) {
 	handling := time.AfterFunc(timeout-timeout/5, func() {
 		o.forEach(func(s *subscription) { s.cancelHandling() })
 	})
@@ -65,7 +65,7 @@ const lastAnswerTimeout = time.Second
 
 // close closes all subscriptions, and waits briefly for the broker's answers. A binding that was
 // still on its way could undo an Unbind that follows the shutdown.
-func (o *openSet) close(ctx context.Context) {
+func (o *openResources) close(ctx context.Context) {
 	o.forEach((*subscription).close)
 	ctx, cancel := context.WithTimeout(ctx, lastAnswerTimeout)
 	defer cancel()

@@ -59,7 +59,8 @@ func FailedMessage(d *ladder.Delivery) Message {
 			m.First = death.Time
 		}
 	}
-	m.First, m.Last = jsontime.OrZero(m.First), jsontime.OrZero(m.Last)
+	m.First = jsontime.OrZero(m.First)
+	m.Last = jsontime.OrZero(m.Last)
 	general, words := cause.Of(m.Reason)
 	label, hosts := cause.WithoutHosts(general)
 	m.Label = cmp.Or(label, "no reason recorded: RabbitMQ moved them here itself")

@@ -40,7 +40,7 @@ func ReadDepths(ctx context.Context, client *broker.Client, sess *session.Sessio
 		case err == nil:
 			s.Depths.Ready[name] = int64(state.Messages)
 		case errors.Is(err, broker.ErrUncounted): // reported below
-		case errors.Is(err, ladder.ErrTopologyMissing):
+		case errors.Is(err, ladder.ErrTopologyMissing): // a missing queue has no depth
 		case errors.Is(err, session.ErrRefusalLost):
 			s.Depths.Refused = append(s.Depths.Refused, name)
 			if s.UsedAPI {
