@@ -11,6 +11,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/pattern"
+	"github.com/rabbitladder/ladder/internal/test/protocol"
 )
 
 // This file routes, stores and delivers messages. The broker knows nothing about delays: a message
@@ -61,7 +62,7 @@ type load struct {
 }
 
 // khepriCommands is what RabbitMQ 4.3.6 writes to its metadata store for a call that changes nothing.
-var khepriCommands = map[method]int{exchangeDelete: 5, exchangeBind: 2, queueBind: 2}
+var khepriCommands = map[protocol.Method]int{protocol.ExchangeDelete: 5, protocol.ExchangeBind: 2, protocol.QueueBind: 2}
 
 // A period is the time for which a fault lasts.
 type period struct{ end time.Time }
@@ -208,13 +209,13 @@ func (b *broker) store(p publish) (outcome string) {
 		return "not stored, and its connection is cut"
 	case len(targets) == 0:
 		if p.mandatory {
-			ch.send(basicReturn, uint16(amqp.NoRoute), "NO_ROUTE", p.exchange, p.key)
+			ch.send(protocol.BasicReturn, uint16(amqp.NoRoute), "NO_ROUTE", p.exchange, p.key)
 			ch.sendContent(p.message)
 		}
-		p.answer(basicAck)
+		p.answer(protocol.BasicAck)
 		return "unroutable"
 	case b.nacking.active(), b.failedQueueFull.active() && targets[0].name == failedQueue:
-		p.answer(basicNack)
+		p.answer(protocol.BasicNack)
 		return "nacked"
 	}
 	for _, q := range targets {
@@ -229,17 +230,17 @@ func (b *broker) store(p publish) (outcome string) {
 		b.confirmSlowly(p, q)
 		return "stored, and waits for its confirm"
 	}
-	p.answer(basicAck)
+	p.answer(protocol.BasicAck)
 	if targets[0].kind != stream {
 		b.checker.confirmed(p.message)
 	}
 	return "confirmed"
 }
 
-func (p publish) answer(m method) {
+func (p publish) answer(m protocol.Method) {
 	if p.channel.confirming && !p.channel.closed {
 		p.channel.connection.answered = time.Now()
-		p.channel.send(m, p.number, noFlags)
+		p.channel.send(m, p.number, protocol.NoFlags)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/protocol"
 )
 
 // This file tests that a panic in a user's callback is logged with its stack, and ends nothing.
@@ -46,7 +47,7 @@ func TestPublisherSurvivesItsObserver(t *testing.T) {
 		p := s.boundPublisher()
 		s.broker.update(func() {
 			for _, c := range s.broker.connections {
-				c.channel(0).send(connectionBlocked, "low on memory")
+				c.channel(0).send(protocol.ConnectionBlocked, "low on memory")
 			}
 		})
 		synctest.Wait()

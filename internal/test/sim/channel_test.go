@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/protocol"
 )
 
 // This file answers the AMQP methods.
@@ -22,9 +23,9 @@ type channel struct {
 	connection *connection
 	id         uint16
 	closed     bool
-	hanging    bool    // a write waits for a majority, so the channel reads no more
-	unread     []frame // a write that waits for broker.writesHang, and the frames behind it
-	current    method  // the one that is being answered
+	hanging    bool             // a write waits for a majority, so the channel reads no more
+	unread     []protocol.Frame // a write that waits for broker.writesHang, and the frames behind it
+	current    protocol.Method  // the one that is being answered
 
 	queue       *queue // nil unless it consumes
 	consumerTag string
@@ -44,31 +45,31 @@ func (ch *channel) String() string {
 	return fmt.Sprintf("%s, channel %d", ch.connection.client.name, ch.id)
 }
 
-func (ch *channel) receive(f frame) {
-	d := decoder(f.payload)
+func (ch *channel) receive(f protocol.Frame) {
+	d := protocol.Decoder(f.Payload)
 	switch {
 	case ch.hanging, ch.connection.failed:
 	case len(ch.unread) > 0:
 		ch.unread = append(ch.unread, f)
-	case f.kind == frameMethod:
-		ch.current = method(d.long())
+	case f.Kind == protocol.FrameMethod:
+		ch.current = protocol.Method(d.Long())
 		switch isWrite := khepriCommands[ch.current] > 0; {
 		case isWrite && ch.connection.isCutOff():
 			ch.hang()
 		case isWrite && !ch.closed && ch.broker.writesHang.active():
-			ch.unread = []frame{f}
+			ch.unread = []protocol.Frame{f}
 			ch.broker.after(ch.broker.writesHang.remaining(), ch.readOn)
-		case !ch.closed || ch.current == channelOpen || ch.current == channelClose:
+		case !ch.closed || ch.current == protocol.ChannelOpen || ch.current == protocol.ChannelClose:
 			ch.answer(&d)
 		}
 	case ch.closed:
-	case f.kind == frameHeader:
-		ch.incoming.header = d.contentHeader()
-	case f.kind == frameBody && string(d) == closesChannel:
+	case f.Kind == protocol.FrameHeader:
+		ch.incoming.header = readContentHeader(&d)
+	case f.Kind == protocol.FrameBody && string(d) == closesChannel:
 		ch.refusef(amqp.PreconditionFailed, "PRECONDITION_FAILED - invalid message")
-	case f.kind == frameBody && string(d) == closesConnection:
+	case f.Kind == protocol.FrameBody && string(d) == closesConnection:
 		ch.connection.fail(ch.current)
-	case f.kind == frameBody: // each body fits into one frame
+	case f.Kind == protocol.FrameBody: // each body fits into one frame
 		ch.incoming.body = string(d)
 		if !ch.connection.isCutOff() {
 			ch.broker.accept(ch.incoming)
@@ -94,51 +95,51 @@ func (ch *channel) reaches(q *queue) bool {
 	return q.kind == ladder.Classic || !ch.connection.isCutOff()
 }
 
-func (ch *channel) answer(d *decoder) {
+func (ch *channel) answer(d *protocol.Decoder) {
 	ch.broker.load.commands += khepriCommands[ch.current]
 	switch ch.current {
-	case connectionStartOK:
-		ch.send(connectionTune, channelMax, frameMax, noHeartbeat)
-	case connectionTuneOK, channelCloseOK:
-	case connectionOpen:
-		ch.send(connectionOpenOK, "")
-	case connectionClose:
-		ch.send(connectionCloseOK)
-	case channelOpen:
+	case protocol.ConnectionStartOK:
+		ch.send(protocol.ConnectionTune, protocol.ChannelMax, protocol.FrameMax, protocol.NoHeartbeat)
+	case protocol.ConnectionTuneOK, protocol.ChannelCloseOK:
+	case protocol.ConnectionOpen:
+		ch.send(protocol.ConnectionOpenOK, "")
+	case protocol.ConnectionClose:
+		ch.send(protocol.ConnectionCloseOK)
+	case protocol.ChannelOpen:
 		delete(ch.connection.channels, ch.id) // a closed channel may have had this number
-		ch.connection.channel(ch.id).send(channelOpenOK, longString(""))
-	case channelFlow:
-		ch.send(channelFlowOK, true)
-	case channelClose:
+		ch.connection.channel(ch.id).send(protocol.ChannelOpenOK, protocol.LongString(""))
+	case protocol.ChannelFlow:
+		ch.send(protocol.ChannelFlowOK, true)
+	case protocol.ChannelClose:
 		ch.close()
-		ch.send(channelCloseOK)
-	case confirmSelect:
+		ch.send(protocol.ChannelCloseOK)
+	case protocol.ConfirmSelect:
 		ch.confirming = true
-		ch.send(confirmSelectOK)
-	case exchangeDeclare:
+		ch.send(protocol.ConfirmSelectOK)
+	case protocol.ExchangeDeclare:
 		ch.declareExchange(d)
-	case exchangeDelete:
+	case protocol.ExchangeDelete:
 		ch.deleteExchange(d)
-	case exchangeBind:
-		ch.bind(d, exchangeBindOK)
-	case queueDeclare:
+	case protocol.ExchangeBind:
+		ch.bind(d, protocol.ExchangeBindOK)
+	case protocol.QueueDeclare:
 		ch.declareQueue(d)
-	case queueBind:
-		ch.bind(d, queueBindOK)
-	case queueUnbind, exchangeUnbind:
+	case protocol.QueueBind:
+		ch.bind(d, protocol.QueueBindOK)
+	case protocol.QueueUnbind, protocol.ExchangeUnbind:
 		ch.unbind(d)
-	case basicQos:
-		d.long() // the limit in bytes
-		ch.prefetch = int(d.short())
-		ch.send(basicQosOK)
-	case basicConsume:
+	case protocol.BasicQos:
+		d.Long() // the limit in bytes
+		ch.prefetch = int(d.Short())
+		ch.send(protocol.BasicQosOK)
+	case protocol.BasicConsume:
 		ch.consume(d)
-	case basicCancel:
+	case protocol.BasicCancel:
 		ch.cancel()
-		ch.send(basicCancelOK, ch.consumerTag)
-	case basicPublish:
+		ch.send(protocol.BasicCancelOK, ch.consumerTag)
+	case protocol.BasicPublish:
 		ch.beginPublish(d)
-	case basicAck, basicNack:
+	case protocol.BasicAck, protocol.BasicNack:
 		ch.settle(d)
 	default:
 		ch.broker.history.failf("the fake broker does not implement method %v", ch.current)
@@ -146,20 +147,20 @@ func (ch *channel) answer(d *decoder) {
 	}
 }
 
-func (ch *channel) send(m method, fields ...any) {
-	ch.connection.send(frame{frameMethod, ch.id, encode(uint32(m), encode(fields...))})
+func (ch *channel) send(m protocol.Method, fields ...any) {
+	ch.connection.send(protocol.Frame{Kind: protocol.FrameMethod, Channel: ch.id, Payload: protocol.Encode(uint32(m), protocol.Encode(fields...))})
 }
 
 func (ch *channel) sendContent(m message) {
-	ch.connection.send(frame{frameHeader, ch.id, m.header.encode()})
-	ch.connection.send(frame{frameBody, ch.id, []byte(m.body)})
+	ch.connection.send(protocol.Frame{Kind: protocol.FrameHeader, Channel: ch.id, Payload: m.header.encode()})
+	ch.connection.send(protocol.Frame{Kind: protocol.FrameBody, Channel: ch.id, Payload: []byte(m.body)})
 }
 
 // refusef closes the channel with an error.
 func (ch *channel) refusef(code uint16, format string, args ...any) {
 	ch.broker.load.errors++
 	ch.close()
-	ch.send(channelClose, code, fmt.Sprintf(format, args...), ch.current)
+	ch.send(protocol.ChannelClose, code, fmt.Sprintf(format, args...), ch.current)
 }
 
 // requireExchange refuses the current method and returns false if an exchange is missing.
@@ -178,43 +179,43 @@ func (ch *channel) requireQueue(name string) bool {
 	return !ch.closed
 }
 
-func (ch *channel) declareExchange(d *decoder) {
-	name, kind, options := d.name(), d.shortString(), d.flags()
-	if !options.has(declarePassive) && ch.broker.exchanges[name] == nil {
-		alternate, _ := d.table()["alternate-exchange"].(string)
+func (ch *channel) declareExchange(d *protocol.Decoder) {
+	name, kind, options := d.Name(), d.ShortString(), d.Flags()
+	if !options.Has(protocol.DeclarePassive) && ch.broker.exchanges[name] == nil {
+		alternate, _ := d.Table()["alternate-exchange"].(string)
 		ch.broker.exchanges[name] = &exchange{kind: kind, alternate: alternate}
 	}
-	if ch.requireExchange(name) && !options.has(declareNoWait) {
-		ch.send(exchangeDeclareOK)
+	if ch.requireExchange(name) && !options.Has(protocol.DeclareNoWait) {
+		ch.send(protocol.ExchangeDeclareOK)
 	}
 }
 
-func (ch *channel) deleteExchange(d *decoder) {
-	name, options := d.name(), d.flags()
-	if e := ch.broker.exchanges[name]; e != nil && len(e.bindings) > 0 && options.has(deleteIfUnused) {
+func (ch *channel) deleteExchange(d *protocol.Decoder) {
+	name, options := d.Name(), d.Flags()
+	if e := ch.broker.exchanges[name]; e != nil && len(e.bindings) > 0 && options.Has(protocol.DeleteIfUnused) {
 		ch.refusef(amqp.PreconditionFailed, "PRECONDITION_FAILED - exchange '%s' in vhost '/' in use", name)
 		return
 	}
 	delete(ch.broker.exchanges, name)
-	if !options.has(deleteNoWait) {
-		ch.send(exchangeDeleteOK)
+	if !options.Has(protocol.DeleteNoWait) {
+		ch.send(protocol.ExchangeDeleteOK)
 	}
 }
 
-func (ch *channel) declareQueue(d *decoder) {
-	name, options := d.name(), d.flags()
-	if !options.has(declarePassive) {
-		ch.broker.declareQueue(name, d.table())
+func (ch *channel) declareQueue(d *protocol.Decoder) {
+	name, options := d.Name(), d.Flags()
+	if !options.Has(protocol.DeclarePassive) {
+		ch.broker.declareQueue(name, d.Table())
 	}
-	if ch.requireQueue(name) && !options.has(declareNoWait) {
+	if ch.requireQueue(name) && !options.Has(protocol.DeclareNoWait) {
 		q := ch.broker.queues[name]
-		ch.send(queueDeclareOK, name, uint32(len(q.ready)), uint32(len(q.consumers)))
+		ch.send(protocol.QueueDeclareOK, name, uint32(len(q.ready)), uint32(len(q.consumers)))
 	}
 }
 
-func (ch *channel) bind(d *decoder, reply method) {
-	destination, source, key, options := d.name(), d.shortString(), d.shortString(), d.flags()
-	added := binding{destination: destination, key: key, toQueue: ch.current == queueBind}
+func (ch *channel) bind(d *protocol.Decoder, reply protocol.Method) {
+	destination, source, key, options := d.Name(), d.ShortString(), d.ShortString(), d.Flags()
+	added := binding{destination: destination, key: key, toQueue: ch.current == protocol.QueueBind}
 	requireDestination := ch.requireExchange
 	if added.toQueue {
 		requireDestination = ch.requireQueue
@@ -231,7 +232,7 @@ func (ch *channel) bind(d *decoder, reply method) {
 		e.bindings = append(e.bindings, added)
 	}
 	switch {
-	case options.has(bindNoWait):
+	case options.Has(protocol.BindNoWait):
 	case ch.broker.bindDelay > 0:
 		ch.broker.after(ch.broker.bindDelay, func() { ch.send(reply) })
 	default:
@@ -239,21 +240,21 @@ func (ch *channel) bind(d *decoder, reply method) {
 	}
 }
 
-func (ch *channel) unbind(d *decoder) {
-	destination, source, key := d.name(), d.shortString(), d.shortString()
-	removed := binding{destination: destination, key: key, toQueue: ch.current == queueUnbind}
+func (ch *channel) unbind(d *protocol.Decoder) {
+	destination, source, key := d.Name(), d.ShortString(), d.ShortString()
+	removed := binding{destination: destination, key: key, toQueue: ch.current == protocol.QueueUnbind}
 	if e := ch.broker.exchanges[source]; e != nil {
 		e.bindings = slices.DeleteFunc(e.bindings, func(b binding) bool { return b == removed })
 	}
 	if removed.toQueue {
-		ch.send(queueUnbindOK)
-	} else if !d.flags().has(bindNoWait) {
-		ch.send(exchangeUnbindOK)
+		ch.send(protocol.QueueUnbindOK)
+	} else if !d.Flags().Has(protocol.BindNoWait) {
+		ch.send(protocol.ExchangeUnbindOK)
 	}
 }
 
-func (ch *channel) beginPublish(d *decoder) {
-	exchange, key, options := d.name(), d.shortString(), d.flags()
+func (ch *channel) beginPublish(d *protocol.Decoder) {
+	exchange, key, options := d.Name(), d.ShortString(), d.Flags()
 	if ch.connection.expired {
 		ch.refusef(amqp.AccessRefused, "ACCESS_REFUSED - write access to exchange '%s' in vhost '/' refused", exchange)
 		return
@@ -262,13 +263,13 @@ func (ch *channel) beginPublish(d *decoder) {
 		ch.published++
 		ch.incoming = publish{
 			message: message{exchange: exchange, key: key},
-			channel: ch, number: ch.published, mandatory: options.has(publishMandatory),
+			channel: ch, number: ch.published, mandatory: options.Has(protocol.PublishMandatory),
 		}
 	}
 }
 
-func (ch *channel) consume(d *decoder) {
-	name, tag, options, arguments := d.name(), d.shortString(), d.flags(), d.table()
+func (ch *channel) consume(d *protocol.Decoder) {
+	name, tag, options, arguments := d.Name(), d.ShortString(), d.Flags(), d.Table()
 	if !ch.requireQueue(name) {
 		return
 	}
@@ -288,9 +289,9 @@ func (ch *channel) consume(d *decoder) {
 	}
 	ch.broker.history.addf("%v subscribes to %s with prefetch %d", ch, name, ch.prefetch)
 	ch.broker.checker.subscribed(ch, q)
-	ch.queue, ch.consumerTag, ch.noAck = q, tag, options.has(consumeNoAck)
+	ch.queue, ch.consumerTag, ch.noAck = q, tag, options.Has(protocol.ConsumeNoAck)
 	q.consumers = append(q.consumers, ch)
-	ch.send(basicConsumeOK, tag)
+	ch.send(protocol.BasicConsumeOK, tag)
 }
 
 // cancel ends the channel's consumer, which keeps its unacknowledged messages.
@@ -329,7 +330,7 @@ func (ch *channel) deliver(m *queued) {
 	if m.deliveryCount > 0 && m.queue.arguments["x-delivery-limit"] == int64(lowDeliveryLimit) {
 		content.header.addHeader("x-delivery-count", m.deliveryCount)
 	}
-	ch.send(basicDeliver, ch.consumerTag, d.tag, m.redelivered, m.exchange, m.key)
+	ch.send(protocol.BasicDeliver, ch.consumerTag, d.tag, m.redelivered, m.exchange, m.key)
 	ch.sendContent(content)
 	if ch.noAck {
 		b.remove(d)
@@ -338,8 +339,8 @@ func (ch *channel) deliver(m *queued) {
 	}
 }
 
-func (ch *channel) settle(d *decoder) {
-	tag, options := d.longLong(), d.flags()
+func (ch *channel) settle(d *protocol.Decoder) {
+	tag, options := d.LongLong(), d.Flags()
 	last := slices.IndexFunc(ch.unacked, func(d *delivery) bool { return d.tag == tag })
 	if last < 0 {
 		if !ch.takenBack {
@@ -348,11 +349,11 @@ func (ch *channel) settle(d *decoder) {
 		return
 	}
 	first := last
-	if options.has(settleMultiple) {
+	if options.Has(protocol.SettleMultiple) {
 		first = 0
 	}
 	for _, settled := range ch.unacked[first : last+1] {
-		if options.has(nackRequeue) {
+		if options.Has(protocol.NackRequeue) {
 			ch.broker.requeue(settled, byNack)
 		} else {
 			ch.broker.remove(settled)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/test/protocol"
 )
 
 // This file has the fake broker's end of a connection.
@@ -31,8 +32,8 @@ type connection struct {
 	node     string // the host that was dialed
 	socket   net.Conn
 	channels map[uint16]*channel
-	unread   []frame // wait for credit, the oldest first
-	delayed  []frame // wait for broker.roundTrip, the oldest first
+	unread   []protocol.Frame // wait for credit, the oldest first
+	delayed  []protocol.Frame // wait for broker.roundTrip, the oldest first
 	unsent   []byte
 	answered time.Time  // when a publish last got its ack or nack
 	expired  bool       // the login may no longer publish or bind
@@ -67,15 +68,15 @@ func (c *connection) read() {
 	b := c.broker
 	defer b.update(c.close)
 	r := bufio.NewReader(c.socket)
-	if _, err := r.Discard(len(protocolHeader)); err != nil {
+	if _, err := r.Discard(len(protocol.Header)); err != nil {
 		return
 	}
 	b.update(func() {
-		properties := longString(encode("version", fieldString, longString(b.version)))
-		c.channel(0).send(connectionStart, protocolMajor, protocolMinor, properties, longString("PLAIN"), longString("en_US"))
+		properties := protocol.LongString(protocol.Encode("version", protocol.FieldString, protocol.LongString(b.version)))
+		c.channel(0).send(protocol.ConnectionStart, protocol.Major, protocol.Minor, properties, protocol.LongString("PLAIN"), protocol.LongString("en_US"))
 	})
 	for {
-		f, err := readFrame(r)
+		f, err := protocol.ReadFrame(r)
 		if err != nil {
 			return
 		}
@@ -118,10 +119,10 @@ func (c *connection) takeUnsent() (p []byte) {
 	return p
 }
 
-func (c *connection) send(f frame) {
+func (c *connection) send(f protocol.Frame) {
 	c.delayed = append(c.delayed, f)
 	sendOldest := func() {
-		c.unsent, c.delayed = c.delayed[0].appendTo(c.unsent), c.delayed[1:]
+		c.unsent, c.delayed = c.delayed[0].AppendTo(c.unsent), c.delayed[1:]
 		c.changed.Signal()
 	}
 	if c.broker.roundTrip > 0 {

@@ -1,5 +1,7 @@
 package sim_test
 
+import "github.com/rabbitladder/ladder/internal/test/protocol"
+
 // This file imitates RabbitMQ's flow control. Each publish uses up one of its channel's credits, and
 // the broker reads no frame of a connection while one of its channels has none left.
 
@@ -35,7 +37,7 @@ func (c *connection) readOn() {
 	for len(c.unread) > 0 && !c.closed && !c.blocked && c.hasCredit() {
 		f := c.unread[0]
 		c.unread = c.unread[1:]
-		c.channel(f.channel).receive(f)
+		c.channel(f.Channel).receive(f)
 	}
 }
 
@@ -44,7 +46,7 @@ func (b *broker) confirmSlowly(p publish, q *queue) {
 	ch := p.channel
 	ch.credit.waiting++
 	b.after(q.confirming.add(q.confirmGap), func() {
-		p.answer(basicAck)
+		p.answer(protocol.BasicAck)
 		ch.credit.waiting--
 		ch.credit.renew()
 		ch.connection.readOn()

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/test/protocol"
 )
 
 // This file has the faults in which the fake broker speaks first.
@@ -14,14 +16,14 @@ func (b *broker) workChannels() []*channel { return slices.Clone(b.queues[workQu
 
 // takeBack cancels the channel's consumer, and requeues its messages. The channel stays open.
 func (ch *channel) takeBack() {
-	ch.send(basicCancel, ch.consumerTag, true)
+	ch.send(protocol.BasicCancel, ch.consumerTag, true)
 	ch.cancel()
 	ch.requeueAll()
 	ch.takenBack = true
 }
 
 // fail closes the connection with an internal error.
-func (c *connection) fail(during method) {
+func (c *connection) fail(during protocol.Method) {
 	if c.failed {
 		return
 	}
@@ -29,14 +31,14 @@ func (c *connection) fail(during method) {
 	for _, id := range slices.Sorted(maps.Keys(c.channels)) {
 		c.channels[id].close()
 	}
-	c.channel(0).send(connectionClose, uint16(amqp.InternalError), "INTERNAL_ERROR", during)
+	c.channel(0).send(protocol.ConnectionClose, uint16(amqp.InternalError), "INTERNAL_ERROR", during)
 }
 
 // blockDuringAlarm stops reading from a connection that has just published.
 func (c *connection) blockDuringAlarm() {
 	if c.broker.alarm.active() && !c.blocked {
 		c.blocked = true
-		c.channel(0).send(connectionBlocked, "low on memory")
+		c.channel(0).send(protocol.ConnectionBlocked, "low on memory")
 		c.unblockAfterAlarm()
 	}
 }
@@ -47,6 +49,6 @@ func (c *connection) unblockAfterAlarm() {
 		return
 	}
 	c.blocked = false
-	c.channel(0).send(connectionUnblocked)
+	c.channel(0).send(protocol.ConnectionUnblocked)
 	c.readOn()
 }

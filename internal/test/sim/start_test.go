@@ -17,6 +17,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/inside"
+	"github.com/rabbitladder/ladder/internal/test/protocol"
 )
 
 // This file tests what a new connection does if its ladder already exists.
@@ -352,8 +353,8 @@ func TestBindingThatMeetsAnAlarmKeepsItsConnection(t *testing.T) {
 		s.broker.update(func() {
 			s.broker.bindDelay = 5*time.Minute + time.Second
 			control := s.broker.connections[1].channel(0)
-			s.broker.after(roundTrip, func() { control.send(connectionBlocked, "low on memory") })
-			s.broker.after(5*time.Minute, func() { s.broker.bindDelay = 0; control.send(connectionUnblocked) })
+			s.broker.after(roundTrip, func() { control.send(protocol.ConnectionBlocked, "low on memory") })
+			s.broker.after(5*time.Minute, func() { s.broker.bindDelay = 0; control.send(protocol.ConnectionUnblocked) })
 		})
 		require.ErrorIs(t, p.PublishDelayed(t.Context(), "mail", time.Hour, anyMessage), ladder.ErrBlocked)
 		time.Sleep(10 * time.Minute)

@@ -1,0 +1,72 @@
+package sim_test
+
+import (
+	"slices"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/test/protocol"
+)
+
+// A contentHeader has the properties of a message. Changes to headers, persistent and messageID
+// are not encoded.
+type contentHeader struct {
+	headers       amqp.Table
+	persistent    bool
+	correlationID string
+	messageID     string
+
+	prefix        []byte
+	present       protocol.Flags
+	before, after []byte // the encoded properties around correlationID
+	headersOffset int    // in before
+}
+
+const contentPrefixSize = 12 // class, weight and size of the body
+
+func readContentHeader(d *protocol.Decoder) contentHeader {
+	h := contentHeader{prefix: d.Take(contentPrefixSize), present: protocol.Flags(d.Short())}
+	properties := *d
+	if h.present.Has(protocol.HasContentType) {
+		d.ShortString()
+	}
+	if h.present.Has(protocol.HasContentEncoding) {
+		d.ShortString()
+	}
+	h.headersOffset = len(properties) - len(*d)
+	if h.present.Has(protocol.HasHeaders) {
+		h.headers = d.Table()
+	}
+	if h.present.Has(protocol.HasDeliveryMode) {
+		h.persistent = d.Octet() == amqp.Persistent
+	}
+	if h.present.Has(protocol.HasPriority) {
+		d.Octet()
+	}
+	h.before = properties[:len(properties)-len(*d)]
+	if h.present.Has(protocol.HasCorrelationID) {
+		h.correlationID = d.ShortString()
+	}
+	h.after = *d
+	if h.present.Has(protocol.HasReplyTo) {
+		d.ShortString()
+	}
+	if h.present.Has(protocol.HasExpiration) {
+		d.ShortString()
+	}
+	if h.present.Has(protocol.HasMessageID) {
+		h.messageID = d.ShortString()
+	}
+	return h
+}
+
+// addHeader adds an encoded integer header. The message must already have headers.
+func (h *contentHeader) addHeader(name string, value int) {
+	rest := protocol.Decoder(h.before[h.headersOffset:])
+	fields := slices.Concat([]byte(rest.LongBytes()), protocol.Encode(name, protocol.FieldInt64, int64(value)))
+	h.before = slices.Concat(h.before[:h.headersOffset], protocol.Encode(protocol.LongString(fields)), []byte(rest))
+}
+
+func (h contentHeader) encode() []byte {
+	return slices.Concat(h.prefix, protocol.Encode(uint16(h.present|protocol.HasCorrelationID)), h.before, protocol.Encode(h.correlationID), h.after)
+}
