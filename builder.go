@@ -134,6 +134,9 @@ func (p *builder) rebuildMoved(ctx context.Context, m wire.Republished) *outgoin
 			headers[key] = value
 		}
 	}
+	if m.Target == wire.ToStopped {
+		wire.SetStopTime(headers, time.Now()) // so that a replay or a drop that is running leaves it
+	}
 	out := p.newOutgoing(fromOperator, parseTarget(m.Target, m.Destination, m.Delivery.RoutingKey), time.Now())
 	p.refill(ctx, out, m.Delivery, m.NotBefore, headers)
 	margin := min(m.Margin, out.maxExtension(out.requestedDelay()))

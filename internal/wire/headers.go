@@ -6,7 +6,10 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"strings"
+	"time"
 	"unicode/utf8"
+
+	amqp "github.com/rabbitmq/amqp091-go"
 )
 
 // HeaderDeliveryTime makes a quorum queue of RabbitMQ 4.4 hold a message until a given time. The
@@ -24,7 +27,20 @@ const HeaderDeferred = "ladder-deferred"
 
 // HeaderPass marks the copies that an operator publishes in one pass through the levels, so that
 // the pass recognizes them when it reads them again. Handlers do not see it.
+//
+// In a stopped message, the header has the time of the stop instead. A replay by an earlier version
+// removes this header, but would pass a new one on to the handler.
 const HeaderPass = "ladder-pass"
+
+// SetStopTime records when a message enters a ladder's queue of stopped messages.
+func SetStopTime(headers amqp.Table, at time.Time) { headers[HeaderPass] = at.UnixMilli() }
+
+// StopTime returns the time from [SetStopTime]. Messages that an earlier version has stopped have
+// none.
+func StopTime(headers amqp.Table) (at time.Time, ok bool) {
+	ms, ok := headers[HeaderPass].(int64)
+	return time.UnixMilli(ms), ok
+}
 
 // IsReserved reports whether a header name is reserved for this library.
 func IsReserved(key string) bool { return strings.HasPrefix(key, "ladder-") || key == HeaderOrigin }

@@ -89,7 +89,7 @@ func (s *site) assertIDs(queue string, want []string) {
 	for range want {
 		raw, _, err := ch.Get(queue, true)
 		require.NoError(s, err)
-		if raw.Headers[wire.HeaderPass] != nil {
+		if _, hasMark := raw.Headers[wire.HeaderPass].(string); hasMark {
 			raw.MessageId += "*"
 		}
 		got = append(got, raw.MessageId)
