@@ -26,10 +26,13 @@ type Result struct {
 	Errors []error `json:"-"`
 	// Unseen lists what could not be checked.
 	Unseen []string `json:"unseen,omitempty"`
-	// Shared is true if the operation may have missed messages because another client was reading
-	// the queue. In that case, repeat the operation. Unless [Operator.First] is used, an operation
-	// on a failed or parking queue waits up to five seconds for the other client to requeue its
-	// messages. A classic queue does not show a client that took messages earlier with basic.get.
+	// Shared is true if the operation may have missed messages. In that case, repeat the operation.
+	//
+	// The usual cause is another client that reads the queue. Unless [Operator.First] is used, an
+	// operation on failed, parked or stopped messages waits about five seconds for that client to
+	// requeue them. A classic queue does not show a client that took messages earlier with
+	// basic.get. A TTL or a length limit can also remove messages during the operation, and a wrong
+	// clock can make them look like new ones, which never make up for missing ones.
 	Shared bool `json:"shared,omitempty"`
 	// Holding is how many messages are still in holding queues after [Operator.Move].
 	Holding int `json:"holding,omitempty"`
@@ -144,7 +147,8 @@ type Scan struct {
 	Read int
 	// Unread is the queue's length at the start of the scan, minus Read.
 	Unread int
-	// Shared is true if another client may have been reading. Read and Unread can then be too low.
+	// Shared is true if the scan may have missed messages; see Result.Shared. Read and Unread can
+	// then be too low.
 	Shared bool
 }
 
@@ -153,7 +157,7 @@ func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery)
 	var read Result
 	err = o.readQueue(ctx, queue, &read, func(r *reader.Reader) error {
 		r.ReadOnly = true
-		defer func() { result.Unread = max(r.Length-result.Read, 0) }()
+		defer func() { result.Unread = max(r.Length()-result.Read, 0) }()
 		show := func(raw amqp.Delivery) (more bool) {
 			// Read almost nothing while f runs, or a slow f would let all prefetched messages gather
 			// in memory.
@@ -201,7 +205,7 @@ func listMessages[T any](ctx context.Context, o *Operator, queue string, limit i
 const maxListBytes = 64 << 20
 
 // readQueue connects, calls f with a reader of a queue that is not a level, and requeues the
-// messages that f kept. It sets result.Shared if another client may have hidden messages.
+// messages that f kept. It sets result.Shared if the reader may have missed messages.
 func (o *Operator) readQueue(ctx context.Context, queue string, result *Result, f func(*reader.Reader) error) error {
 	return o.client.WithReusableSession(ctx, func(s *session.Session) (back bool, err error) {
 		if err := snapshot.CheckLongName(ctx, &o.client, s, queue); err != nil {
@@ -219,13 +223,13 @@ func (o *Operator) readQueue(ctx context.Context, queue string, result *Result, 
 			return false, fmt.Errorf("%w, or replay all messages, without a filter or a new destination", limit.err())
 		}
 		r := &reader.Reader{
-			Session: s,
-			Queue:   queue,
-			Limit:   o.maxMessages,
-			Poll:    o.useBasicGet,
-			Done:    o.shouldStop,
+			Session:         s,
+			Queue:           queue,
+			Limit:           o.maxMessages,
+			Poll:            o.useBasicGet,
+			Done:            o.shouldStop,
+			OnlyDueMessages: queue != o.client.Ladder.StoppedQueue(),
 		}
-		r.OnlyDueMessages = queue != o.client.Ladder.StoppedQueue()
 		if r.Limit == 0 {
 			r.MaxWait = reader.ContentionTimeout
 		}
@@ -239,7 +243,7 @@ func (o *Operator) readQueue(ctx context.Context, queue string, result *Result, 
 			err = r.RunAndFlushAcks(ctx, f)
 		}
 		if err == nil {
-			result.Shared = r.Contended && (r.Done == nil || !r.Done())
+			result.Shared = r.Incomplete()
 			back, err = r.RequeueAndWait(ctx)
 		}
 		if result.Kept > 0 || err != nil {

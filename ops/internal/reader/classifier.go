@@ -1,163 +1,215 @@
 package reader
 
 import (
-	"hash/maphash"
 	"slices"
 	"time"
-
-	amqp "github.com/rabbitmq/amqp091-go"
-
-	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/table"
-	"github.com/rabbitladder/ladder/internal/version"
-	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// This file separates "old" messages, which were in the queue when reading began, from new
-// arrivals. Reading only as many messages as the queue's initial length is not enough, because a
-// new message with a higher priority overtakes old ones. Reading the queue twice would be simpler,
-// but would count against delivery limits.
+// A classifier decides whether a message is "old", which means that it was ready when reading
+// began. It does no I/O, and reads no clock.
 //
-// The reader skips a message whose headers show that it arrived after reading began. The reader
-// also skips a message that looks like one that was just republished. Both tests can be wrong,
-// because clocks differ and messages can be identical.
+// Counting up to the queue's length is not enough, because a new message can overtake old ones, or
+// replace one that a colleague has removed. Reading the queue twice would count against delivery
+// limits. So the classifier looks for a sign that a message is new, and returns it as a verdict.
 //
-// The initial length serves as a check. If the queue has fewer old messages than expected, the
-// reader requeues skipped messages and reads them after all. If the reader may have mistaken a new
-// arrival for an old message, it reads beyond the initial length.
+// Most signs can mislead, because clocks differ and messages can be identical. The queue's length
+// serves as a check: if old messages are missing, reconsider names the skipped messages that can be
+// old after all. The length can mislead too, because a clock that is ahead looks like a colleague
+// who has removed messages. model_test.go states the cases that remain.
+type classifier struct {
+	began   time.Time
+	length  int  // the queue's length when reading began
+	limited bool // the caller wants only the first messages
+	// hasDefaultPriority means that a message without a priority can overtake others.
+	hasDefaultPriority bool
 
-type arrivalFilter struct {
-	OnlyDueMessages bool // messages enter the queue only once they are due
+	remaining   int   // old messages left to find; negative after more than length
+	skipped     int   // messages that were judged to be new
+	inLine      int   // messages without a priority that were judged for the first time
+	sawPriority bool  // an old message had a priority
+	maxPriority uint8 // among the old messages
+	wasEmpty    bool  // the queue had no ready message at some time
+	// clockLead is the farthest that an arrival has been in the future, so some clock is at least
+	// that far ahead.
+	clockLead time.Duration
 
-	began         time.Time
-	republished   map[uint64]bool // by fingerprint
-	skipped       []skippedMessage
-	requeued      map[uint64]int // outstanding redeliveries, by fingerprint; nil before requeueSkipped
-	lastRequeueAt time.Time      // when a skipped message was last requeued or redelivered
-	sawPriority   bool           // a counted message had a priority
-	maxPriority   uint8          // among the counted messages
+	republished map[uint64]bool  // by fingerprint
+	doubtful    []candidate      // the skipped messages that can be old after all
+	awaited     map[identity]int // the reconsidered messages that have not come back
 }
 
-// A skippedMessage seems to be a new arrival.
-type skippedMessage struct {
-	tag, fingerprint uint64
-	arrived          time.Time
-	certain          bool // the message both arrived late and looks like a republished one
-}
+// A verdict says whether a message is old, and why.
+type verdict int
+
+const (
+	// These messages are old.
+
+	unsuspected  verdict = iota // nothing suggests that the message is new
+	reconsidered                // the message was skipped, and has been requeued to fill a gap
+
+	// These messages are certainly new.
+
+	afterEmpty  // the message came into a queue that had been empty
+	failedAgain // the message is both late and a lookalike
+
+	// These messages are probably new.
+
+	late         // the message's time of arrival is after the start, but its clock can be ahead
+	lookalike    // the message equals a republished one, but can be an old duplicate
+	beyondLength // the message stands behind the place of the last old one
+)
+
+func (v verdict) isOld() bool { return v == unsuspected || v == reconsidered }
+
+func (v verdict) isDoubtful() bool { return v == late || v == lookalike || v == beyondLength }
 
 const (
 	// Since RabbitMQ 4.3, quorum queues assume defaultPriority for a message without a priority.
 	defaultPriority = 4
-	// To allow for clock skew, an arrival time may be up to clockTolerance in the future.
+	// clockTolerance is how far a clock can be ahead, and still count as right.
 	clockTolerance = 2 * time.Second
-	// redeliveryTimeout is how long the reader waits for the next message that it has requeued.
-	redeliveryTimeout = 2 * time.Second
 )
 
-// MarkRepublished records a republished message, so that the reader skips it if it comes back.
-func (r *Reader) MarkRepublished(raw amqp.Delivery) {
-	if r.republished == nil {
-		r.republished = map[uint64]bool{}
+// newClassifier returns a classifier for a queue that has length ready messages. It expects at most
+// limit old messages, or all if limit is 0.
+func newClassifier(now time.Time, length, limit int, hasDefaultPriority bool) *classifier {
+	c := &classifier{
+		began:              now,
+		length:             length,
+		limited:            limit > 0,
+		hasDefaultPriority: hasDefaultPriority,
+		remaining:          length,
+		republished:        map[uint64]bool{},
 	}
-	r.republished[fingerprint(raw)] = true
+	if c.limited {
+		c.remaining = min(length, limit)
+	}
+	return c
 }
 
-// admit reports whether a message is old. Old messages are counted, and new arrivals are skipped.
-func (r *Reader) admit(raw amqp.Delivery) bool {
-	s := skippedMessage{tag: raw.DeliveryTag, arrived: r.earliestArrival(raw)}
-	late := s.arrived.After(r.began) && time.Until(s.arrived) < clockTolerance
-	// Beyond the initial length, a message can be old only if a higher priority has overtaken it.
-	beyondLength := r.remaining <= 0 && raw.Priority >= r.maxPriority
-	if late || beyondLength || r.republished != nil || r.requeued != nil {
-		s.fingerprint = fingerprint(raw)
+// classify judges the next message of the queue, and counts it.
+func (c *classifier) classify(m candidate, now time.Time) verdict {
+	v := c.judge(m, now)
+	c.clockLead = max(c.clockLead, m.arrived.Sub(now))
+	if v == reconsidered {
+		c.awaited[m.identity()]--
+	} else if m.priority == 0 {
+		c.inLine++
 	}
-	// A message that looks like a republished one has either come back or is an old duplicate.
-	// Before RabbitMQ 4.3, a message without a priority comes back behind all old messages. So if
-	// the reader is sure that it is still among the old messages, such a message is a duplicate.
-	back := r.republished[s.fingerprint]
-	mayBeDuplicate := back && raw.Priority == 0 && !r.countInDoubt()
-	if mayBeDuplicate && version.Before(r.Session.Version(), 4, 3, 0) {
-		back = false
+	if v.isOld() {
+		c.countOld(m)
+	} else {
+		c.skipped++
 	}
+	if v.isDoubtful() {
+		c.doubtful = append(c.doubtful, m)
+	}
+	return v
+}
+
+func (c *classifier) judge(m candidate, now time.Time) verdict {
+	isLate := c.isLate(m, now)
+	isLookalike := c.isLookalike(m)
 	switch {
-	case r.requeued[s.fingerprint] > 0 && raw.Redelivered:
-		r.requeued[s.fingerprint]--
-		r.lastRequeueAt = time.Now()
-	case late || back || beyondLength:
-		s.certain = late && back
-		r.skipped = append(r.skipped, s)
-		r.Keep(raw)
-		return false
+	case m.redelivered && c.awaited[m.identity()] > 0:
+		return reconsidered
+	case c.wasEmpty && !m.redelivered: // an old message can return only by being requeued
+		return afterEmpty
+	case isLate && isLookalike:
+		return failedAgain
+	case isLate:
+		return late
+	case isLookalike:
+		return lookalike
+	case c.isBeyondLength(m):
+		return beyondLength
 	}
-	if r.remaining > 0 {
-		r.sawPriority = r.sawPriority || raw.Priority > 0
-		r.maxPriority = max(r.maxPriority, raw.Priority, defaultPriority)
-	}
-	r.remaining--
-	return true
+	return unsuspected
 }
 
-// earliestArrival returns a lower bound for the time at which a message entered the queue. The
-// message cannot have arrived before its last failure or its last dead-lettering. With
-// OnlyDueMessages, it cannot have arrived before its due time either.
-func (r *Reader) earliestArrival(raw amqp.Delivery) time.Time {
-	ms, _ := table.Integer(raw.Headers[ladder.HeaderFailureLast])
-	if due, ok := table.Integer(raw.Headers[ladder.HeaderNotBefore]); ok && r.OnlyDueMessages {
-		ms = max(ms, due)
+// isLate ignores a time far in the future, because that comes from a wrong clock.
+func (c *classifier) isLate(m candidate, now time.Time) bool {
+	return m.arrived.After(c.began) && m.arrived.Before(now.Add(clockTolerance))
+}
+
+func (c *classifier) isLookalike(m candidate) bool {
+	// A message that cannot overtake comes back behind all old messages. Before those have ended,
+	// an equal message is therefore an old duplicate.
+	canOvertake := m.priority > 0 || c.hasDefaultPriority
+	canBeBack := canOvertake || c.countInDoubt()
+	return canBeBack && c.republished[m.fingerprint]
+}
+
+func (c *classifier) isBeyondLength(m candidate) bool {
+	// Without priorities, the old messages come first, unless another reader has requeued them.
+	mayBeRequeued := m.redelivered && !m.arrived.After(c.began)
+	isInOrder := !c.sawPriority && m.priority == 0 && !mayBeRequeued
+	if isInOrder {
+		return c.inLine >= c.length
 	}
-	if at, ok := wire.LastHop(raw.Headers); ok {
-		ms = max(ms, at.UnixMilli())
+	// After the count, a message can be old only if a higher priority has overtaken it.
+	return c.reachedCount() && m.priority >= c.maxPriority
+}
+
+func (c *classifier) countOld(m candidate) {
+	if !c.reachedCount() {
+		c.sawPriority = c.sawPriority || m.priority > 0
+		c.maxPriority = max(c.maxPriority, m.priority, defaultPriority)
 	}
-	return time.UnixMilli(ms)
+	c.remaining--
 }
 
-var seed = maphash.MakeSeed()
+// reachedCount reports whether at least as many old messages were found as expected.
+func (c *classifier) reachedCount() bool { return c.remaining <= 0 }
 
-// fingerprint hashes the parts of a message that stay the same when it is replayed and fails again.
-func fingerprint(raw amqp.Delivery) uint64 {
-	return maphash.Comparable(seed, struct {
-		id, correlation string
-		body            uint64
-	}{wire.PublishedID(&raw), raw.CorrelationId, maphash.Bytes(seed, raw.Body)})
+// countInDoubt reports whether remaining may differ from the number of messages left to fetch.
+func (c *classifier) countInDoubt() bool { return c.skipped > 0 || c.reachedCount() }
+
+// isComplete reports whether no more old message can come. With priorities, new messages may have
+// been counted in place of old ones. At most length messages can be missed that way, so the
+// classifier asks for at most that many more.
+func (c *classifier) isComplete() bool {
+	mayHaveMiscounted := c.sawPriority && !c.limited && -c.remaining < c.length
+	return c.reachedCount() && !mayHaveMiscounted
 }
 
-// mayHaveMissed reports whether new arrivals may have been counted in place of old messages. At
-// most Length messages can be missed that way, so the reader reads at most that many more.
-func (r *Reader) mayHaveMissed() bool {
-	return r.sawPriority && r.Limit == 0 && -r.remaining < r.Length
-}
-
-// countInDoubt reports whether r.remaining may differ from the number of messages left to fetch.
-func (r *Reader) countInDoubt() bool { return len(r.skipped) > 0 || r.remaining <= 0 }
-
-// requeueSkipped requeues up to r.remaining skipped messages, the oldest first, to read them again.
-// Call it if the queue has fewer old messages than expected. Later calls do nothing.
-func (r *Reader) requeueSkipped() error {
-	if r.requeued != nil || len(r.skipped) == 0 {
+// reconsider returns the skipped messages that must be the missing old ones, or none. The caller
+// must requeue them, and they count as old when they come back. That happens at most once.
+//
+// hasWaited says that other readers have had the time to requeue the missing messages.
+func (c *classifier) reconsider(hasWaited bool) []candidate {
+	canFillGap := c.remaining > 0 && len(c.doubtful) >= c.remaining
+	if !canFillGap || !c.passedOldMessages() || c.hasReconsidered() {
 		return nil
 	}
-	doubtful := slices.DeleteFunc(slices.Clone(r.skipped), func(s skippedMessage) bool { return s.certain })
-	slices.SortStableFunc(doubtful, func(a, b skippedMessage) int { return a.arrived.Compare(b.arrived) })
-	r.requeued = map[uint64]int{}
-	tags := map[uint64]bool{}
-	for _, s := range doubtful[:min(len(doubtful), r.remaining)] {
-		if err := r.Session.Channel.Nack(s.tag, false, true); err != nil {
-			return err
-		}
-		r.requeued[s.fingerprint]++
-		tags[s.tag] = true
-		r.lastRequeueAt = time.Now()
+	slices.SortStableFunc(c.doubtful, func(a, b candidate) int { return a.arrived.Compare(b.arrived) })
+	earliest := c.doubtful[:c.remaining]
+	if !c.canBeOld(earliest[len(earliest)-1], hasWaited) {
+		return nil
 	}
-	r.unacked = slices.DeleteFunc(r.unacked, func(m unackedMessage) bool { return tags[m.tag] })
-	return nil
+	c.awaited = map[identity]int{}
+	for _, m := range earliest {
+		c.awaited[m.identity()]++
+	}
+	return earliest
 }
 
-// awaitsRedelivery reports whether messages from requeueSkipped can still arrive.
-func (r *Reader) awaitsRedelivery() bool {
-	for _, n := range r.requeued {
-		if n > 0 {
-			return time.Since(r.lastRequeueAt) < redeliveryTimeout
-		}
-	}
-	return false
+// passedOldMessages reports whether no old message can be waiting behind new ones.
+func (c *classifier) passedOldMessages() bool {
+	passedInOrder := !c.sawPriority && c.inLine >= c.length
+	return c.wasEmpty || passedInOrder
+}
+
+func (c *classifier) hasReconsidered() bool { return c.awaited != nil }
+
+// canBeOld reports whether a wrong clock explains the latest of the messages that would fill the
+// gap. If not, the gap more likely comes from a colleague.
+func (c *classifier) canBeOld(latest candidate, hasWaited bool) bool {
+	// If exactly the missing number was skipped, nothing seems to have come or gone. A stop has
+	// checked its clock, so its time weighs more than that.
+	addsUp := len(c.doubtful) == c.remaining && !latest.hasCheckedClock
+	neededLead := latest.arrived.Sub(c.began)
+	leadIsProven := neededLead <= c.clockLead
+	leadIsTolerable := hasWaited && neededLead <= c.clockLead+clockTolerance
+	return addsUp || leadIsProven || leadIsTolerable
 }
