@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -59,7 +60,7 @@ func writeSheet[T any](out *sheet.Sorted[T], selects func(T) (message, bool), sc
 		return err
 	}
 	if seen.Shared {
-		return errors.New("the list would be incomplete, because another reader has messages: try again in a few seconds")
+		return errors.New("the list would be incomplete, " + overview.WhyNotFound + ": try again in a few seconds")
 	}
 	return out.Close()
 }

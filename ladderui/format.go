@@ -29,6 +29,7 @@ var templateFuncs = template.FuncMap{
 	"plain":    errorText,
 	"shorten":  humanize.Shorten,
 	"elide":    elide,
+	"causes":   func() string { return overview.WhyNotFound },
 	"key":      overview.QuoteKey,
 	"escape":   url.QueryEscape, // for form values, because browsers would change unescaped line breaks
 	"parts":    splitText,

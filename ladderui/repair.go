@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
@@ -78,7 +79,7 @@ func (h *handler) realign(r *request) (done string, err error) {
 // ten errors of the result.
 func describeResult(result ops.Result, done string, err error) (string, error) {
 	if result.Shared {
-		err = errors.Join(err, errors.New("another reader held messages of this queue, and they were skipped: try again"))
+		err = errors.Join(err, errors.New("some messages of this queue were not found, "+overview.WhyNotFound+": try again"))
 	}
 	done = humanize.Count(result.Done, "message") + " " + done + "."
 	if result.DroppedUserIDs > 0 {

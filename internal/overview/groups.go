@@ -157,8 +157,11 @@ type GroupScan struct {
 	TooLarge          bool
 }
 
+// WhyNotFound names the possible causes of ops.Result.Shared and ops.Scan.Shared.
+const WhyNotFound = "because of another reader, a TTL, a length limit or a wrong clock"
+
 // ErrOtherReader means that a queue can't be grouped now.
-var ErrOtherReader = errors.New("another reader has messages of this queue, for example for a slow replay: try again when it has finished")
+var ErrOtherReader = errors.New("some messages of this queue were not found, " + WhyNotFound + ": try again later")
 
 // ScanGroups groups all messages of a failed queue, or of the operator's parking queue. It never
 // groups a sample. RabbitMQ reorders requeued messages, so each sample would give other numbers.

@@ -156,7 +156,7 @@ func (q *queueScan) findGap(seen ops.Scan, err error) string {
 	case err != nil:
 		return describeError(err)
 	case seen.Shared:
-		return "another reader may have some of its messages"
+		return "some of its messages were not found, " + WhyNotFound
 	case seen.Unread > 0:
 		return describeUnread(seen)
 	case int64(seen.Read) < q.expected:
