@@ -7,6 +7,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/phrase"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
@@ -62,9 +63,9 @@ func (r *request) writeJournalError() {
 }
 
 // describeMessage describes the message that k identifies, for the audit log. It scans the queue to
-// find the message's ID, because a messageKey has only a hash of the ID. Without a journal it
+// find the message's ID, because a MessageKey has only a hash of the ID. Without a journal it
 // returns "".
-func (h *handler) describeMessage(r *request, q queue, k messageKey) string {
+func (h *handler) describeMessage(r *request, q queue, k overview.MessageKey) string {
 	ctx, end := r.detachedContext()
 	defer end()
 	checkCtx, cancel := context.WithTimeout(ctx, 5*time.Second)

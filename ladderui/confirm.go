@@ -51,7 +51,7 @@ type confirmPage struct {
 	// The form's fields, as the user typed them.
 	To, Rate, Note string
 
-	keys       []messageKey
+	keys       []overview.MessageKey
 	checkedIDs []string // IDs of the checked messages, for the journal
 }
 
@@ -103,10 +103,10 @@ func (h *handler) showConfirm(r *request) (any, error) {
 // countSelected counts and groups the selected messages. If the user has ticked checkboxes, the
 // scan stops once it has found those messages. Otherwise it covers the whole queue.
 func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (err error) {
-	checked := pendingKeys{}
+	checked := overview.PendingKeys{}
 	for _, text := range p.CheckedKeys {
-		if k, ok := parseKey(text); ok {
-			checked[k]++
+		if k, ok := overview.ParseMessageKey(text); ok {
+			checked.Add(k)
 		}
 	}
 	ctx := r.Context()
@@ -125,11 +125,11 @@ func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (e
 		if whole && m.unsearchable {
 			p.Unsearchable++
 		}
-		if selected && (whole || checked.take(m.Key)) {
+		if selected && (whole || checked.Take(m.Key)) {
 			all.Add(m.Message)
 			p.add(m, t)
 		}
-		return whole || !checked.isEmpty()
+		return whole || !checked.IsEmpty()
 	})
 	if err != nil {
 		return err
@@ -180,7 +180,7 @@ func (p *confirmPage) parseAction(fingerprint string, t *replayTargets) (action 
 		return action, errors.New("the messages must be counted first")
 	}
 	action = messageAction{verb: p.Verb, note: p.Note, filter: describeIDs(p.checkedIDs)}
-	action.keys = slices.DeleteFunc(p.keys, func(k messageKey) bool { return k.unixMilli > seen.newest })
+	action.keys = slices.DeleteFunc(p.keys, func(k overview.MessageKey) bool { return k.UnixMilli > seen.newest })
 	switch {
 	case len(action.keys) == 0 || fingerprintOf(action.keys) != seen:
 		return action, errors.New("these messages have changed since they were counted, or the form came twice: check them again")
@@ -238,11 +238,11 @@ type fingerprint struct {
 	hashSum uint64
 }
 
-func fingerprintOf(keys []messageKey) fingerprint {
+func fingerprintOf(keys []overview.MessageKey) fingerprint {
 	f := fingerprint{newest: math.MinInt64, count: len(keys)}
 	for _, k := range keys {
-		f.newest = max(f.newest, k.unixMilli)
-		f.hashSum += k.hash
+		f.newest = max(f.newest, k.UnixMilli)
+		f.hashSum += k.Hash
 	}
 	return f
 }

@@ -186,7 +186,7 @@ type queueRow struct {
 
 func newQueueRows(queues []overview.Queue) (rows []queueRow) {
 	for _, q := range queues {
-		rows = append(rows, queueRow{q, q.Queue, "q" + strconv.FormatUint(hash(nil, q.Queue), 36)})
+		rows = append(rows, queueRow{q, q.Queue, "q" + strconv.FormatUint(overview.Hash(nil, q.Queue), 36)})
 	}
 	return rows
 }

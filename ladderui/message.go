@@ -2,8 +2,6 @@ package ladderui
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/binary"
 	"fmt"
 	"html/template"
 	"strconv"
@@ -21,7 +19,7 @@ import (
 // A message is a failed or parked message.
 type message struct {
 	overview.Message
-	Key                    messageKey
+	Key                    overview.MessageKey
 	MessageID, Destination string
 	ContentType, Encoding  string
 	Origin                 sheet.Origin // set only for failed messages
@@ -35,28 +33,10 @@ type message struct {
 	unsearchable bool   // the search failed on this message, for example on an undecodable body
 }
 
-// A messageKey identifies a message within its queue, and sorts messages by time. Identical
-// messages share a messageKey. A position cannot serve as the key, because RabbitMQ can reorder
-// requeued messages.
-type messageKey struct {
-	unixMilli int64 // when the message last failed, or when a parked message was due
-	hash      uint64
-}
-
-func (k messageKey) String() string { return fmt.Sprintf("%d.%x", k.unixMilli, k.hash) }
-
-func parseKey(text string) (k messageKey, ok bool) {
-	_, err := fmt.Sscanf(text, "%d.%x", &k.unixMilli, &k.hash)
-	return k, err == nil
-}
-
-func (k messageKey) compare(other messageKey) int {
-	return cmp.Or(cmp.Compare(k.unixMilli, other.unixMilli), cmp.Compare(k.hash, other.hash))
-}
-
 func newFailedMessage(d *ladder.Delivery) message {
 	m := message{
 		Message:     overview.FailedMessage(d),
+		Key:         overview.KeyOfFailed(d),
 		MessageID:   d.MessageId,
 		Destination: d.Destination,
 		ContentType: d.ContentType,
@@ -69,12 +49,13 @@ func newFailedMessage(d *ladder.Delivery) message {
 	if d.Failure != nil && d.Failure.HasKey {
 		m.ForKey = strconv.Quote(d.Failure.Key)
 	}
-	return m.withKey(d.CorrelationId)
+	return m
 }
 
 func newParkedMessage(p ops.Parked) message {
 	m := message{
 		Message:     overview.ParkedMessage(p),
+		Key:         overview.KeyOfParked(p),
 		MessageID:   p.MessageID,
 		Destination: p.Destination,
 		ContentType: p.Message.ContentType,
@@ -86,27 +67,7 @@ func newParkedMessage(p ops.Parked) message {
 	if p.ToExchange != "" {
 		m.QuotedKey = fmt.Sprintf("%q", p.Key)
 	}
-	return m.withKey(p.Message.CorrelationId)
-}
-
-// withKey returns m with Key set. The hash covers every searchable field, so messages that
-// share a messageKey always match the same searches.
-func (m message) withKey(correlationID string) message {
-	routing := m.Destination + m.QuotedKey + m.Origin.Died()
-	m.Key = messageKey{
-		unixMilli: m.Last.UnixMilli(),
-		hash:      hash(m.body, m.MessageID, correlationID, routing, m.Encoding, fmt.Sprint(m.headers)),
-	}
 	return m
-}
-
-func hash(body []byte, parts ...string) uint64 {
-	h := sha256.New()
-	for _, part := range parts {
-		fmt.Fprintf(h, "%d %s", len(part), part)
-	}
-	h.Write(body)
-	return binary.BigEndian.Uint64(h.Sum(nil))
 }
 
 // Name returns the message's ID for display, or a placeholder.

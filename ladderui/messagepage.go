@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/table"
 	"github.com/rabbitladder/ladder/internal/text/content"
 	"github.com/rabbitladder/ladder/internal/text/fields"
@@ -29,7 +30,7 @@ const (
 type messagePage struct {
 	Queue     queue
 	Selection selection
-	Key       messageKey
+	Key       overview.MessageKey
 	Message   *message // nil if the message is not in the queue
 	// Either Failed or Parked is set together with Message.
 	Failed              *ladder.Delivery
@@ -84,7 +85,7 @@ func messageTitle(m *message) string {
 
 // fillMessagePage reads the message that the request names.
 func (h *handler) fillMessagePage(r *request, page *messagePage) (err error) {
-	page.Key, _ = parseKey(r.FormValue("id"))
+	page.Key, _ = overview.ParseMessageKey(r.FormValue("id"))
 	if page.Selection, err = parseSelection(r); err != nil {
 		return err
 	}
@@ -123,7 +124,7 @@ func (h *handler) findRequestedMessage(r *request, page *messagePage) (*message,
 	return h.findMessage(ctx, r, page.Queue, page.Key)
 }
 
-func (h *handler) findMessage(ctx context.Context, r *request, q queue, wanted messageKey) (*message, error) {
+func (h *handler) findMessage(ctx context.Context, r *request, q queue, wanted overview.MessageKey) (*message, error) {
 	return h.findFirst(ctx, r, q, selection{}, func(m message) bool { return m.Key == wanted })
 }
 

@@ -110,7 +110,7 @@ func TestAPanicEndsOnlyTheCountdownOfAReplay(t *testing.T) {
 			writes++
 			panic("a bug")
 		}
-		stop := r.startCountdown(messageAction{keys: make([]messageKey, 10), rate: 1})
+		stop := r.startCountdown(messageAction{keys: make([]overview.MessageKey, 10), rate: 1})
 		time.Sleep(10 * time.Second)
 		stop()
 		assert.Equal(t, 1, writes)

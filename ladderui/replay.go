@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/safe"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
@@ -27,10 +28,10 @@ const (
 // form that an earlier version rendered.
 var verbsByFormValue = map[string]string{verbReplay: verbReplay, verbDrop: verbDrop, "retry": verbReplay, "send": verbReplay, "delete": verbDrop}
 
-// A messageAction is a request to replay or drop the messages with the given messageKeys.
+// A messageAction is a request to replay or drop the messages with the given MessageKeys.
 type messageAction struct {
 	verb string
-	keys []messageKey
+	keys []overview.MessageKey
 	// overrideTarget, if set, replaces the original target of replayed messages. It names a
 	// destination for parked messages, and a queue for failed messages.
 	overrideTarget string
@@ -39,7 +40,7 @@ type messageAction struct {
 }
 
 // pressedButton returns the verb and the scope of the button that submitted a message list. The
-// scope is "all", "selected" (the messages with ticked checkboxes) or the messageKey of one
+// scope is "all", "selected" (the messages with ticked checkboxes) or the MessageKey of one
 // message.
 func pressedButton(r *request) (verb, scope string) {
 	verb, scope, _ = strings.Cut(r.PostForm.Get("do"), " ")
@@ -82,13 +83,13 @@ func (h *handler) replayOrDropOne(r *request, q queue, s selection) (done string
 			return "", errors.New("select at least one message first")
 		}
 	}
-	k, ok := parseKey(scope)
+	k, ok := overview.ParseMessageKey(scope)
 	if verb == "" || !ok {
 		return "", errUnknownAction(r)
 	}
 	action := messageAction{
 		verb:           verb,
-		keys:           []messageKey{k},
+		keys:           []overview.MessageKey{k},
 		overrideTarget: strings.TrimSpace(r.PostForm.Get("to")),
 		filter:         h.describeMessage(r, q, k),
 	}
@@ -118,14 +119,15 @@ func (h *handler) replayOrDrop(r *request, q queue, s selection, action messageA
 	if action.note != "" {
 		note = action.note + " (" + note + ")"
 	}
-	c := newPendingKeys(action.keys)
+	pending := overview.PendingKeys{}
+	pending.Add(action.keys...)
 	read := 0
 	takes := func(m message, selected bool) bool {
 		read++
 		progress(read)
-		return selected && c.take(m.Key)
+		return selected && pending.Take(m.Key)
 	}
-	operator := h.Operator.With(h.newIntent(r, action.filter, note)).Until(c.isEmpty).Rate(action.rate)
+	operator := h.Operator.With(h.newIntent(r, action.filter, note)).Until(pending.IsEmpty).Rate(action.rate)
 	takeFailed := func(d *ladder.Delivery) bool { return takes(s.matchFailed(d)) }
 	takeParked := func(p ops.Parked) bool { return takes(s.matchParked(p)) }
 	var result ops.Result
@@ -170,28 +172,4 @@ func (r *request) startCountdown(action messageAction) (stop func()) {
 		cancel()
 		group.Wait()
 	}
-}
-
-// pendingKeys holds the messageKeys that a scan has yet to find. Each key has a count, because
-// identical messages share a key.
-type pendingKeys map[messageKey]int
-
-func newPendingKeys(keys []messageKey) pendingKeys {
-	c := pendingKeys{}
-	for _, k := range keys {
-		c[k]++
-	}
-	return c
-}
-
-func (c pendingKeys) isEmpty() bool { return len(c) == 0 }
-
-// take reports whether k is pending, and removes one occurrence of it.
-func (c pendingKeys) take(k messageKey) bool {
-	wanted := c[k]
-	c[k]--
-	if wanted <= 1 {
-		delete(c, k)
-	}
-	return wanted > 0
 }

@@ -45,28 +45,35 @@ type Message struct {
 // FailedMessage describes a message of a failed queue.
 func FailedMessage(d *ladder.Delivery) Message {
 	sent := table.Timestamp(d.Timestamp)
-	m := Message{Attempts: d.Attempt, Size: len(d.Body), First: sent, Last: sent}
+	m := Message{Attempts: d.Attempt, Size: len(d.Body), First: sent, Last: lastFailure(d)}
 	if d.Failure != nil {
 		m.Reason = humanize.Shorten(d.Failure.Reason, maxReasonBytes)
-		m.First, m.Last = d.Failure.First, d.Failure.Last
+		m.First = d.Failure.First
 		if d.Failure.HasKey {
 			m.keys = []string{humanize.Shorten(d.Failure.Key, maxLabelBytes)}
 		}
 	}
-	if death, died := cause.LastDeath(d); died {
-		m.Last = death.Time
-		if d.Failure == nil {
-			m.First = death.Time
-		}
+	if death, died := cause.LastDeath(d); died && d.Failure == nil {
+		m.First = death.Time
 	}
 	m.First = jsontime.OrZero(m.First)
-	m.Last = jsontime.OrZero(m.Last)
 	general, words := cause.Of(m.Reason)
 	label, hosts := cause.WithoutHosts(general)
 	m.Label = cmp.Or(label, "no reason recorded: RabbitMQ moved them here itself")
 	m.hosts = hosts
 	m.words = words
 	return m
+}
+
+// lastFailure returns Message.Last for a failed message.
+func lastFailure(d *ladder.Delivery) time.Time {
+	last := table.Timestamp(d.Timestamp)
+	if death, died := cause.LastDeath(d); died {
+		last = death.Time
+	} else if d.Failure != nil {
+		last = d.Failure.Last
+	}
+	return jsontime.OrZero(last)
 }
 
 // exchangeLabel starts the Label of a parked message that was delayed to an exchange.
