@@ -19,6 +19,9 @@ If retries for a deleted queue are still waiting, they are parked when they are 
 It also deletes the exchanges that interrupted replays have left behind. If a replay is running at that moment, its remaining
 messages stay where they are.
 
+Don't run it during a deployment. It can delete the entry queue of a consumer that starts at that instant, whose messages are then
+parked for about 40 seconds.
+
 It needs the management API and takes 15 seconds. Failed queues that you name in --failed-queues stay.`
 }
 
