@@ -39,7 +39,7 @@ func (n Names) PauseNote() string { return n.Ladder + ".pause-note" + n.id }
 // PauseTimer names the empty queue whose expiry ends a pause.
 func (n Names) PauseTimer() string { return n.Ladder + ".pause-timer" + n.id }
 
-// PauseLock names the exclusive queue that serves as a lock for replacing the PauseTimer queue.
+// PauseLock names the exclusive queue that serves as a lock for pausing and resuming the queue.
 func (n Names) PauseLock() string { return n.Ladder + ".pause-lock" + n.id }
 
 // TimerOfMark returns the [Names.PauseTimer] for a Paused or PauseHint exchange of any ladder.
