@@ -3,8 +3,8 @@ package main
 import (
 	"context"
 	"fmt"
-	"math"
 
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -13,39 +13,63 @@ type dropFlags struct {
 	Yes  bool   `help:"Skip the confirmation."`
 }
 
-// confirmAndDrop asks for confirmation and deletes the matching messages. It deletes at most as
-// many as the prompt showed, even if more have arrived since. takesAll means that no filter is set.
-func confirmAndDrop[T any](
-	ctx context.Context, flags *ladderFlags, stdio streams, c dropFlags, what, kind string, selection filter, takesAll bool, matches func(T) bool,
-	o *ops.Operator, drop func(ctx context.Context, o *ops.Operator, note string, choose func(T) bool) (ops.Result, error),
-) error {
-	limit := math.MaxInt // stays unlimited if --yes skips the prompt
-	prompt := confirmPrompt{action: what, answer: "drop", skip: c.Yes, summarize: func(ctx context.Context) (string, error) {
-		limit = 0
-		// Count the messages with a dry run, which is not recorded in the journal.
-		counted, err := drop(ctx, o.DryRun(), "none is dropped", func(message T) bool {
-			if matches(message) {
-				limit++
-			}
-			return false
-		})
-		return fmt.Sprintf("%d of %s", limit, pluralize(counted.Kept, kind+" message")), err
-	}}
+// A queueDrop deletes failed, parked or stopped messages.
+type queueDrop[T any] struct {
+	dropFlags
+	action    string // what the prompt asks about
+	kind      string // "failed", "parked" or "stopped"
+	selection filter
+	takesAll  bool // no filter is set
+	matches   func(T) bool
+	key       func(T) overview.MessageKey
+	drop      func(o *ops.Operator, note string, choose func(T) bool) (ops.Result, error)
+}
+
+// run deletes the matching messages. Unless --yes is set, it asks for confirmation, and deletes
+// only the messages that the prompt has counted.
+func (d queueDrop[T]) run(ctx context.Context, o *ops.Operator, flags *ladderFlags, stdio streams) error {
+	counted := overview.PendingKeys{}
+	prompt := confirmPrompt{
+		action:    d.action,
+		summarize: func(context.Context) (string, error) { return d.count(o, counted) },
+		answer:    "drop",
+		skip:      d.Yes,
+	}
 	if err := prompt.ask(ctx, flags, stdio); err != nil {
 		return err
 	}
-	*selection.unsearchable = unsearchableMessages{} // reset, or the dry run's messages would count twice
-	clear(selection.matchedIDs)
-	choose := func(message T) bool {
-		if !matches(message) || limit == 0 {
-			return false
+	*d.selection.unsearchable = unsearchableMessages{} // reset, or the dry run's messages would count twice
+	clear(d.selection.matchedIDs)
+
+	result, err := d.drop(o, d.Note, d.chooser(counted))
+	hasSeenAll := err == nil && !result.Shared
+	if hasSeenAll && !counted.IsEmpty() {
+		printNotice(stdio.err, pluralize(counted.Count(), "counted message")+" had already left the queue.")
+	}
+	return reportSelected(stdio, flags, "dropped", d.selection, result, err)
+}
+
+// count adds the matching messages to counted, and returns a summary for the prompt. It uses a dry
+// run, which is not recorded in the journal.
+func (d queueDrop[T]) count(o *ops.Operator, counted overview.PendingKeys) (string, error) {
+	result, err := d.drop(o.DryRun(), "none is dropped", func(message T) bool {
+		if d.matches(message) {
+			counted.Add(d.key(message))
 		}
-		limit--
-		return true
+		return false
+	})
+	return fmt.Sprintf("%d of %s", counted.Count(), pluralize(result.Kept, d.kind+" message")), err
+}
+
+// chooser returns the function that chooses the messages to delete. After a prompt, that function
+// removes each chosen message from counted.
+func (d queueDrop[T]) chooser(counted overview.PendingKeys) func(T) bool {
+	switch {
+	case !d.Yes:
+		return func(message T) bool { return d.matches(message) && counted.Take(d.key(message)) }
+	case d.takesAll:
+		return nil // see ops.ErrDeliveryLimit
+	default:
+		return d.matches
 	}
-	if takesAll && c.Yes {
-		choose = nil // see ops.ErrDeliveryLimit
-	}
-	result, err := drop(ctx, o, c.Note, choose)
-	return reportSelected(stdio, flags, "dropped", selection, result, err)
 }

@@ -178,13 +178,19 @@ func (c *parkingDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 		return err
 	}
 	defer o.Close()
-	what := fmt.Sprintf("Delete %s of %s%s", c.parkedSelection, l.ParkingQueue(), filter.String())
 	o = o.With(flags.intent(filter.describeForJournal(c.String()), c.Note))
-	matches := func(p ops.Parked) bool { return c.matches(filter, p) }
-	drop := func(ctx context.Context, o *ops.Operator, reason string, choose func(ops.Parked) bool) (ops.Result, error) {
-		return o.DropParked(ctx, reason, choose)
-	}
-	err = confirmAndDrop(ctx, flags, stdio, c.dropFlags, what, "parked", filter, c.takesAll(), matches, o, drop)
+	err = queueDrop[ops.Parked]{
+		dropFlags: c.dropFlags,
+		action:    fmt.Sprintf("Delete %s of %s%s", c.parkedSelection, l.ParkingQueue(), filter.String()),
+		kind:      "parked",
+		selection: filter,
+		takesAll:  c.takesAll(),
+		matches:   func(p ops.Parked) bool { return c.matches(filter, p) },
+		key:       overview.KeyOfParked,
+		drop: func(o *ops.Operator, note string, choose func(ops.Parked) bool) (ops.Result, error) {
+			return o.DropParked(ctx, note, choose)
+		},
+	}.run(ctx, o, flags, stdio)
 	return c.reportUnknownDestination(stdio.err, err)
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/rabbitladder/ladder/internal/optional"
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -138,12 +139,19 @@ func (c *stoppedDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 		return err
 	}
 	defer o.Close()
-	what := fmt.Sprintf("Delete all stopped messages of %s%s", l, selection)
 	o = o.With(flags.intent(selection.describeForJournal(), c.Note))
-	drop := func(ctx context.Context, o *ops.Operator, reason string, choose func(ops.Delayed) bool) (ops.Result, error) {
-		return o.DropStopped(ctx, reason, choose)
-	}
-	err = confirmAndDrop(ctx, flags, stdio, c.dropFlags, what, "stopped", selection.filter, !c.isSet(), selection.matches, o, drop)
+	err = queueDrop[ops.Delayed]{
+		dropFlags: c.dropFlags,
+		action:    fmt.Sprintf("Delete all stopped messages of %s%s", l, selection),
+		kind:      "stopped",
+		selection: selection.filter,
+		takesAll:  !c.isSet(),
+		matches:   selection.matches,
+		key:       overview.KeyOfStopped,
+		drop: func(o *ops.Operator, note string, choose func(ops.Delayed) bool) (ops.Result, error) {
+			return o.DropStopped(ctx, note, choose)
+		},
+	}.run(ctx, o, flags, stdio)
 	selection.reportMisses(stdio.err, err)
 	return err
 }

@@ -49,6 +49,17 @@ func KeyOfParked(p ops.Parked) MessageKey {
 	}
 }
 
+// KeyOfStopped returns the key of a stopped message.
+func KeyOfStopped(d ops.Delayed) MessageKey {
+	routing := fmt.Sprintf("%q %q %q", d.Destination, d.ToExchange, d.Queue)
+	sent := strconv.FormatInt(d.Sent.Unix(), 10)
+	m := d.Message
+	return MessageKey{
+		UnixMilli: d.NotBefore.UnixMilli(),
+		Hash:      Hash(m.Body, d.MessageID, m.CorrelationId, routing, sent, m.ContentEncoding, fmt.Sprint(m.Headers)),
+	}
+}
+
 // Hash returns a hash of a body and some texts, which is the same in every process.
 func Hash(body []byte, parts ...string) uint64 {
 	h := sha256.New()
@@ -96,3 +107,11 @@ func (p PendingKeys) Take(k MessageKey) bool {
 
 // IsEmpty reports whether all keys have been taken.
 func (p PendingKeys) IsEmpty() bool { return len(p) == 0 }
+
+// Count returns how many messages are pending.
+func (p PendingKeys) Count() (messages int) {
+	for _, n := range p {
+		messages += n
+	}
+	return messages
+}

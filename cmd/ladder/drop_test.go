@@ -1,0 +1,130 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+)
+
+// A dropFixture has a queue of failed, parked or stopped messages.
+type dropFixture struct {
+	journalFixture
+	queue string
+	drop  string // the command line that drops the messages
+	add   func(bodies ...string)
+}
+
+// onEachDrop runs a test for each kind of drop. The messages have no ID, so equal bodies make
+// twins.
+func onEachDrop(t *testing.T, test func(*testing.T, dropFixture)) {
+	t.Helper()
+	const stopped = "ladder.1x100ms.stopped"
+	kinds := []struct{ name, drop, queue string }{
+		{"failed", "failed drop mailer", "mailer.failed"},
+		{"parked", "parking drop", "ladder.1x100ms.parking"},
+		{"stopped", "stopped drop", stopped},
+	}
+	for _, kind := range kinds {
+		t.Run(kind.name, func(t *testing.T) {
+			t.Parallel()
+			s := newFindFixture(t, "--queue-type=quorum")
+			if kind.queue == stopped {
+				s.do("delayed stop --all --yes") // declares the queue
+			}
+			add := func(bodies ...string) {
+				for _, body := range bodies {
+					s.fail(kind.queue, "timeout", 1, amqp.Publishing{AppId: "mailer", Body: []byte(body)})
+				}
+			}
+			test(t, dropFixture{
+				journalFixture: s.journalFixture,
+				queue:          kind.queue,
+				drop:           kind.drop + " --note=n",
+				add:            add,
+			})
+		})
+	}
+}
+
+// confirmAfter runs a drop, calls meanwhile at its prompt, and then confirms.
+func confirmAfter(t *testing.T, flags []string, drop string, meanwhile func()) ran {
+	t.Helper()
+	answer := func() string {
+		meanwhile()
+		return "drop"
+	}
+	r := answering(t, answer, slices.Concat(flags, strings.Fields(drop))...)
+	require.Zero(t, r.code, r.out+r.err)
+	return r
+}
+
+func TestDropDeletesOnlyCountedMessages(t *testing.T) {
+	t.Parallel()
+	brokertest.Quick(t)
+	onEachDrop(t, func(t *testing.T, s dropFixture) {
+		t.Helper()
+		s.add("wrong-1", "wrong-2", "late")
+		r := confirmAfter(t, s.flags, s.drop, func() {
+			s.do(s.drop + " --yes --search=wrong")
+			s.add("good-1", "good-2")
+		})
+		assert.Contains(t, r.err, "3 of 3 ")
+		assert.Contains(t, r.out, "dropped 1, kept 2\n")
+		assert.Contains(t, r.err, "ladder: 2 counted messages had already left the queue.\n")
+		assert.Contains(t, s.do(s.drop+" --yes --search=good").out, "dropped 2, kept 0\n")
+	})
+}
+
+func TestDropDeletesAsManyTwinsAsItHasCounted(t *testing.T) {
+	t.Parallel()
+	onEachDrop(t, func(t *testing.T, s dropFixture) {
+		t.Helper()
+		s.add("twin", "twin")
+		r := confirmAfter(t, s.flags, s.drop, func() { s.add("twin") })
+		assert.Contains(t, r.out, "dropped 2, kept 1\n")
+		assert.NotContains(t, r.err, "left the queue")
+		fixture.WaitForCount(t, s.address, s.queue, 1)
+	})
+}
+
+func TestDropSparesAMessageThatHasFailedAgain(t *testing.T) {
+	t.Parallel()
+	s := newFailedFixture(t, 1, func(int) string { return "{}" })
+	r := confirmAfter(t, s.flags, "failed drop mailer --note=n", func() {
+		d, found, err := s.ch.Get("mailer.failed", true)
+		require.NoError(t, err)
+		require.True(t, found)
+		d.Headers[ladder.HeaderFailureLast] = firstFailure.UnixMilli() + 1
+		again := amqp.Publishing{MessageId: d.MessageId, Headers: d.Headers, Body: d.Body}
+		require.NoError(t, s.ch.Publish("", "mailer.failed", false, false, again))
+		s.await("mailer.failed", 1)
+	})
+	assert.Equal(t, "dropped 0, kept 1\n", r.out)
+	assert.Contains(t, r.err, "1 counted message had already left the queue.")
+}
+
+func TestDropSparesAMessageThatWasRedirectedAndStoppedAgain(t *testing.T) {
+	t.Parallel()
+	flags, _ := at(t)
+	flags = append(flags, "--levels=2", "--unit=1h")
+	do := succeeding(t, flags)
+	do("declare --consumer mailer=invoice")
+	do("publish invoice 2h --body order-17")
+	do("publish invoice 2h --body order-18")
+	do("bind mailer reminder")
+	do("delayed stop --all --yes")
+	r := confirmAfter(t, flags, "stopped drop --note=n", func() {
+		do("stopped replay --search order-18 --to reminder")
+		do("delayed stop --all --yes")
+	})
+	assert.Equal(t, "dropped 1, kept 1\n", r.out)
+	assert.Equal(t, []string{"reminder"}, csvColumn(t, do("stopped list -o csv"), "destination"))
+}
