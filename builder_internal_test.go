@@ -61,7 +61,7 @@ func recordedPublisher(t *testing.T, config Config) (*Publisher, *recordingSende
 func move(t *testing.T, p *Publisher, m wire.Republished) (wire.Republished, error) {
 	t.Helper()
 	messages := []wire.Republished{m}
-	errs := internals{}.Republish(t.Context(), p, messages)
+	errs := internals{}.Republish(t.Context(), p, nil, messages)
 	return messages[0], errs[0]
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/journal"
+	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops/internal/backpressure"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
@@ -242,12 +243,12 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 	ctx, cancel := withGracePeriod(ctx, replayGracePeriod)
 	defer cancel()
 	sent := time.Now() // taken first, so that the journal shows the replay before the handler's result
-	errs := broker.Internals.Republish(ctx, p.publisher, messages)
+	errs := broker.Internals.Republish(ctx, p.publisher, r.Session, messages)
 	defer p.recordSent(outgoing, errs, sent)
 	for i, m := range messages {
 		if m.Target == wire.ToQueue && errors.Is(errs[i], ladder.ErrInvalidMessage) && hasLargeHeaders(m.Delivery) {
 			m.Bare = true
-			errs[i] = broker.Internals.Republish(ctx, p.publisher, []wire.Republished{m})[0]
+			errs[i] = broker.Internals.Republish(ctx, p.publisher, r.Session, []wire.Republished{m})[0]
 		}
 		if errors.Is(errs[i], ladder.ErrNacked) {
 			// sendThrottled reports nacked messages to the limiter as sent. The limiter then
@@ -325,7 +326,11 @@ func (o *Operator) openPublisher(ctx context.Context) (*ladder.Publisher, error)
 }
 
 // settle acknowledges a message that was republished. If failure is not nil, it stays in its queue.
+// An error ends the replay.
 func settle(r *reader.Reader, m *wire.Republished, failure error, result *Result) error {
+	if errors.Is(failure, session.ErrDeliveriesLost) {
+		return failure
+	}
 	if failure != nil {
 		r.Keep(*m.Delivery)
 		result.addError(failure)

@@ -57,7 +57,7 @@ func (r *rescheduler) republishBatch(ctx context.Context, cursor *reader.Cursor,
 	}
 
 	r.limiter.Spend(len(outgoing))
-	outcomes := broker.Internals.Republish(ctx, r.publisher, outgoing)
+	outcomes := broker.Internals.Republish(ctx, r.publisher, cursor.Session, outgoing)
 	for i, err := range outcomes {
 		sent := &outgoing[i]
 		rejected := errors.Is(err, ladder.ErrNacked) || errors.Is(err, ladder.ErrUnroutable)

@@ -108,7 +108,7 @@ func (c *Client) Send(ctx context.Context, m *Message) error {
 			return err
 		}
 		retry, err := c.sendWithReauth(ctx, connection.session, m)
-		if !retry {
+		if !retry || errors.Is(err, session.ErrDeliveriesLost) {
 			return err
 		}
 		// Keep the error that caused a retry, because it explains more than the later timeout.

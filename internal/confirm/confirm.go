@@ -44,6 +44,10 @@ type Message struct {
 	NackIsFinal bool
 	// Relay is the relay of package timer that sends the message, or nil for any other caller.
 	Relay *Relay
+	// Source has received the original of which the message is a copy, and can be nil. Once Source
+	// has lost its deliveries, another client may have removed the original. Send then makes no
+	// further attempt, and returns session.ErrDeliveriesLost.
+	Source *session.Session
 	// Alone sends the message on an isolated channel while no other is in flight there, so that a
 	// refusal affects no other message. See connection.mustGoAlone for the other cases.
 	Alone bool

@@ -68,6 +68,11 @@ var errMaybeReturned = fmt.Errorf("%w: the broker has returned this message, or 
 
 // sendOnce makes one attempt to send a message. It returns true if another attempt can succeed.
 func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err error) {
+	if m.Source != nil {
+		if err := m.Source.CheckDeliveries(ctx, c.session); err != nil {
+			return false, err
+		}
+	}
 	peer := Peer{
 		User:       c.session.User,
 		Version:    c.session.Version(),

@@ -298,6 +298,9 @@ func (a *attempt) claimRoute(ctx context.Context) (exchange, key string, ok bool
 	m := a.message
 	// If the end of ctx has made one message of a batch skip its write, all later ones must skip too.
 	for pc.awaitWritable(ctx, m) && ctx.Err() == nil && a.claimed.CompareAndSwap(false, true) {
+		if m.Source != nil && m.Source.HasLostDeliveries() {
+			break // the original was lost while the copy waited, which the next attempt reports
+		}
 		exchange, key, err := m.Path.Route()
 		if err != nil || exchange != m.Exchange {
 			break // the route has changed, so Send must route the message again

@@ -131,6 +131,7 @@ func Open(ctx context.Context, config Config, logger *slog.Logger) (*Session, er
 		})
 		if err == nil {
 			go func() { s.Drop(closeReason(<-closed)) }()
+			go s.deliveries.watchCancellations(s.Channel.NotifyCancel(make(chan string, 1)))
 			return s, nil
 		}
 		s.Drop(err)

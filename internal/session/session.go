@@ -35,6 +35,9 @@ type Session struct {
 	config Config
 	logger *slog.Logger
 
+	openedAt   time.Time
+	deliveries deliveryState
+
 	slots       channelSlots
 	idle        idleChannels
 	reconnector *Reconnector // nil if no Reconnector owns the session
@@ -69,6 +72,7 @@ type Session struct {
 
 func (s *Session) start(ctx context.Context, generation uint64, logger *slog.Logger, events Events) *Session {
 	s.Generation = generation
+	s.openedAt = time.Now()
 	s.logger = logger
 	s.slots = newChannelSlots(int(s.conn.Config.ChannelMax))
 	s.setups = make(map[Setup]*setupRun)

@@ -114,6 +114,12 @@ func (s *Session) Throttle(allowance int) (lift func()) {
 	}
 }
 
+// suspendThrottle lets the session read at full speed until restore() is called.
+func (s *Session) suspendThrottle() (restore func()) {
+	suspended := s.socket.throttle.Swap(nil)
+	return func() { s.socket.throttle.CompareAndSwap(nil, suspended) }
+}
+
 func (t *transport) Read(b []byte) (int, error) {
 	n, err := t.Conn.Read(b)
 	if limit := t.throttle.Load(); limit != nil {

@@ -330,3 +330,25 @@ func TestTLS(t *testing.T) {
 	assert.True(t, untrusted, err)
 	assert.False(t, session.Refused(err))
 }
+
+// The broker cancels the consumer, and leaves its channel open.
+func TestSessionLosesItsDeliveriesWithTheirQueue(t *testing.T) {
+	t.Parallel()
+	ctx := testwait.Context(t)
+	url := brokertest.For(t).URL
+	s, err := session.Open(ctx, sessionConfig(url), quietLogger)
+	require.NoError(t, err)
+	defer func() { assert.NoError(t, s.Close(ctx)) }()
+	const queue = "deleted-under-its-reader"
+	_, err = s.Channel.QueueDeclare(queue, true, false, false, false, nil)
+	require.NoError(t, err)
+	_, err = s.Channel.Consume(queue, "", false, false, false, false, nil)
+	require.NoError(t, err)
+	require.NoError(t, s.CheckDeliveries(ctx, s))
+
+	_, err = fixture.OpenChannel(t, url).QueueDelete(queue, false, false, false)
+	require.NoError(t, err)
+	require.True(t, testwait.Poll(testwait.Limit, s.HasLostDeliveries))
+	require.ErrorIs(t, s.CheckDeliveries(ctx, s), session.ErrDeliveriesLost)
+	assert.False(t, s.Closed())
+}
