@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
@@ -64,6 +66,9 @@ func (o *Operator) ScanDelayed(ctx context.Context, config ScanConfig, f func(De
 // there. The messages stay in it until [Operator.ReplayStopped] or [Operator.DropStopped].
 // Result.Done counts the stopped messages, and Result.Kept all others.
 //
+// If a replay may be putting stopped messages back meanwhile, Result.Unseen says so, or
+// Result.Errors if nothing was stopped. A replay of a few messages can go unnoticed.
+//
 // A stopped message without a valid due time gets the latest time at which it could have been due.
 func (o *Operator) StopDelayed(ctx context.Context, config ScanConfig, choose func(Delayed) bool) (Result, error) {
 	if choose == nil {
@@ -104,9 +109,7 @@ func (o *Operator) scanLevels(ctx context.Context, mode passMode, scan *levelSca
 	err = o.untilAlarm(ctx, func(ctx context.Context) error {
 		return r.run(ctx, func(s *session.Session) error {
 			if mode == stopping {
-				if err := o.declareStopped(ctx); err != nil {
-					return err
-				}
+				return r.stop(ctx, s)
 			}
 			o.recorder.recordBeginning()
 			return r.republishLevels(ctx, s)
@@ -116,6 +119,39 @@ func (o *Operator) scanLevels(ctx context.Context, mode passMode, scan *levelSca
 		r.result.Unseen = append(r.result.Unseen, o.unseenByScan(ctx)...)
 	}
 	return r.result, err
+}
+
+// stop makes the pass of a stop, and reports a replay that may be undoing it.
+func (r *rescheduler) stop(ctx context.Context, s *session.Session) error {
+	// Declare the queue before counting it, or the broker would log an error.
+	if err := r.from.declareStopped(ctx); err != nil {
+		return err
+	}
+	queue := r.from.client.Ladder.StoppedQueue()
+	before, _ := broker.Count(ctx, s, queue) // a stop must work even if the count fails
+	r.from.recorder.recordBeginning()
+	if err := r.republishLevels(ctx, s); err != nil {
+		return err
+	}
+	after, err := broker.Count(ctx, s, queue)
+	hadReader := before.Consumers > 0 || after.Consumers > 0
+	// A replay that has begun and ended during the pass shows only in the queue's length.
+	someHaveLeft := err == nil && after.Messages < before.Messages+r.result.Done
+	if hadReader || someHaveLeft {
+		r.reportReplay()
+	}
+	return nil
+}
+
+// reportReplay warns of a replay. If nothing was stopped, the warning is an error, because callers
+// repeat a stop until it stops nothing, and would then consider their work done.
+func (r *rescheduler) reportReplay() {
+	const warning = "another client has read the stopped messages, so a replay may be putting some back: stop again when it has ended"
+	if r.result.Done == 0 {
+		r.result.addFirstError(errors.New(warning))
+	} else {
+		r.result.Unseen = slices.Insert(r.result.Unseen, 0, warning)
+	}
 }
 
 // recordStop notes a stopped message in the journal.

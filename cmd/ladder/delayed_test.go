@@ -55,6 +55,27 @@ func TestStopWrongReminders(t *testing.T) {
 		strings.Join(actionsOf(t, do("actions -o json")), "\n"))
 }
 
+func TestStopBesideAReplayFailsOnlyIfItStopsNothing(t *testing.T) {
+	t.Parallel()
+	const warning = "a replay may be putting"
+	flags, address := at(t)
+	flags = append(flags, "--levels=1", "--unit=1h")
+	do := succeeding(t, flags)
+	do("declare --consumer mailer")
+	do("bind mailer reminder")
+	do("publish reminder 1h --body first")
+	do("delayed stop --yes --all")
+	_, found, err := channel(t, address).Get("ladder.1x1h.stopped", false) // as a replay does
+	require.NoError(t, err)
+	require.True(t, found)
+
+	do("publish reminder 1h --body second")
+	assert.Regexp(t, `^stopped 1, kept 0\n.*`+warning, do("delayed stop --yes --all").out)
+	r := command(t, append(flags, "delayed", "stop", "--yes", "--all")...)
+	assert.Equal(t, exitNegative, r.code)
+	assert.Regexp(t, `(?s)^stopped 0, kept 0\n.*`+warning, r.out)
+}
+
 func TestFaultLongRecipeForWrongRemindersSparesCorrectOnes(t *testing.T) {
 	t.Parallel()
 	s, fixed := newChangingService(t, 14), time.Now().Add(-time.Minute)
