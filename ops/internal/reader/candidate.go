@@ -17,26 +17,39 @@ type candidate struct {
 	fingerprint uint64
 	priority    uint8
 	redelivered bool
-	// arrived is the earliest time at which the message can have entered the queue, by the clock of
-	// whoever wrote its headers.
-	arrived         time.Time
-	hasCheckedClock bool // that clock was compared with the broker's
+	// lastEvent is when the message was stopped, last failed or was last dead-lettered, by the clock
+	// of whoever wrote that header.
+	lastEvent time.Time
+	// arrived is the earliest time at which the message can have entered the queue.
+	arrived     time.Time
+	hasStopTime bool
 }
 
 // newCandidate describes a message. For onlyDue, see Reader.OnlyDueMessages.
 func newCandidate(raw *amqp.Delivery, onlyDue bool) candidate {
-	arrived, isStopped := wire.StopTime(raw.Headers)
-	if !isStopped {
-		arrived = earliestArrival(raw.Headers, onlyDue)
+	m := candidate{
+		tag:         raw.DeliveryTag,
+		fingerprint: fingerprint(raw),
+		priority:    raw.Priority,
+		redelivered: raw.Redelivered,
 	}
-	return candidate{
-		tag:             raw.DeliveryTag,
-		fingerprint:     fingerprint(raw),
-		priority:        raw.Priority,
-		redelivered:     raw.Redelivered,
-		arrived:         arrived,
-		hasCheckedClock: isStopped,
+	m.lastEvent, m.hasStopTime = wire.StopTime(raw.Headers)
+	if !m.hasStopTime {
+		m.lastEvent = lastFailureOrHop(raw.Headers)
 	}
+	m.arrived = m.lastEvent
+	if due, ok := table.Integer(raw.Headers[ladder.HeaderNotBefore]); ok && onlyDue {
+		m.arrived = time.UnixMilli(max(due, m.lastEvent.UnixMilli()))
+	}
+	return m
+}
+
+func lastFailureOrHop(headers amqp.Table) time.Time {
+	ms, _ := table.Integer(headers[ladder.HeaderFailureLast])
+	if at, ok := wire.LastHop(headers); ok {
+		ms = max(ms, at.UnixMilli())
+	}
+	return time.UnixMilli(ms)
 }
 
 // An identity is the same for each delivery of a message, but changes if the message fails again.
@@ -47,19 +60,6 @@ type identity struct {
 
 func (m candidate) identity() identity {
 	return identity{fingerprint: m.fingerprint, arrived: m.arrived.UnixMilli()}
-}
-
-// earliestArrival returns the time of a message's last failure or dead-lettering. With onlyDue, it
-// returns the due time if that is later.
-func earliestArrival(headers amqp.Table, onlyDue bool) time.Time {
-	ms, _ := table.Integer(headers[ladder.HeaderFailureLast])
-	if due, ok := table.Integer(headers[ladder.HeaderNotBefore]); ok && onlyDue {
-		ms = max(ms, due)
-	}
-	if at, ok := wire.LastHop(headers); ok {
-		ms = max(ms, at.UnixMilli())
-	}
-	return time.UnixMilli(ms)
 }
 
 var seed = maphash.MakeSeed()

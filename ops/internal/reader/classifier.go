@@ -23,19 +23,19 @@ type classifier struct {
 	// hasDefaultPriority means that a message without a priority can overtake others.
 	hasDefaultPriority bool
 
-	remaining   int   // old messages left to find; negative after more than length
-	skipped     int   // messages that were judged to be new
-	inLine      int   // messages without a priority that were judged for the first time
-	sawPriority bool  // an old message had a priority
-	maxPriority uint8 // among the old messages
-	wasEmpty    bool  // the queue had no ready message at some time
-	// clockLead is the farthest that an arrival has been in the future, so some clock is at least
-	// that far ahead.
+	remaining           int   // old messages left to find; negative after more than length
+	skipped             int   // messages that were judged to be new
+	seenWithoutPriority int   // messages, whether old or new
+	sawPriority         bool  // an old message had a priority
+	maxPriority         uint8 // among the old messages
+	wasEmpty            bool  // the queue had no ready message at some time
+	// clockLead is the farthest that a past event has seemed to be in the future, so some clock is
+	// at least that far ahead.
 	clockLead time.Duration
 
 	republished map[uint64]bool  // by fingerprint
 	doubtful    []candidate      // the skipped messages that can be old after all
-	awaited     map[identity]int // the reconsidered messages that have not come back
+	awaited     map[identity]int // how many of each reconsidered message are yet to come back
 }
 
 // A verdict says whether a message is old, and why.
@@ -80,6 +80,7 @@ func newClassifier(now time.Time, length, limit int, hasDefaultPriority bool) *c
 		hasDefaultPriority: hasDefaultPriority,
 		remaining:          length,
 		republished:        map[uint64]bool{},
+		awaited:            map[identity]int{},
 	}
 	if c.limited {
 		c.remaining = min(length, limit)
@@ -90,11 +91,11 @@ func newClassifier(now time.Time, length, limit int, hasDefaultPriority bool) *c
 // classify judges the next message of the queue, and counts it.
 func (c *classifier) classify(m candidate, now time.Time) verdict {
 	v := c.judge(m, now)
-	c.clockLead = max(c.clockLead, m.arrived.Sub(now))
+	c.clockLead = max(c.clockLead, m.lastEvent.Sub(now))
 	if v == reconsidered {
 		c.awaited[m.identity()]--
 	} else if m.priority == 0 {
-		c.inLine++
+		c.seenWithoutPriority++
 	}
 	if v.isOld() {
 		c.countOld(m)
@@ -145,7 +146,7 @@ func (c *classifier) isBeyondLength(m candidate) bool {
 	mayBeRequeued := m.redelivered && !m.arrived.After(c.began)
 	isInOrder := !c.sawPriority && m.priority == 0 && !mayBeRequeued
 	if isInOrder {
-		return c.inLine >= c.length
+		return c.seenWithoutPriority >= c.length
 	}
 	// After the count, a message can be old only if a higher priority has overtaken it.
 	return c.reachedCount() && m.priority >= c.maxPriority
@@ -165,49 +166,54 @@ func (c *classifier) reachedCount() bool { return c.remaining <= 0 }
 // countInDoubt reports whether remaining may differ from the number of messages left to fetch.
 func (c *classifier) countInDoubt() bool { return c.skipped > 0 || c.reachedCount() }
 
-// isComplete reports whether no more old message can come. With priorities, new messages may have
+// expectsNoMore reports whether all old messages were found. With priorities, new messages may have
 // been counted in place of old ones. At most length messages can be missed that way, so the
-// classifier asks for at most that many more.
-func (c *classifier) isComplete() bool {
+// classifier expects at most that many more.
+func (c *classifier) expectsNoMore() bool {
 	mayHaveMiscounted := c.sawPriority && !c.limited && -c.remaining < c.length
 	return c.reachedCount() && !mayHaveMiscounted
 }
 
-// reconsider returns the skipped messages that must be the missing old ones, or none. The caller
-// must requeue them, and they count as old when they come back. That happens at most once.
+// reconsider returns the skipped messages that are probably the missing old ones. The caller must
+// requeue them, and they count as old when they come back. That happens at most once.
 //
 // hasWaited says that other readers have had the time to requeue the missing messages.
-func (c *classifier) reconsider(hasWaited bool) []candidate {
-	canFillGap := c.remaining > 0 && len(c.doubtful) >= c.remaining
-	if !canFillGap || !c.passedOldMessages() || c.hasReconsidered() {
+func (c *classifier) reconsider(hasWaited bool) (again []candidate) {
+	if c.reachedCount() || !c.passedOldMessages() || c.hasReconsidered() {
 		return nil
 	}
 	slices.SortStableFunc(c.doubtful, func(a, b candidate) int { return a.arrived.Compare(b.arrived) })
-	earliest := c.doubtful[:c.remaining]
-	if !c.canBeOld(earliest[len(earliest)-1], hasWaited) {
-		return nil
+	earliest := c.doubtful[:min(len(c.doubtful), c.remaining)]
+	switch {
+	case len(earliest) == c.remaining && c.canBeOld(earliest[len(earliest)-1], hasWaited):
+		again = earliest
+	case hasWaited: // some messages are gone, but that is no reason to leave the duplicates
+		again = slices.DeleteFunc(slices.Clone(earliest), func(m candidate) bool { return !c.isOldDuplicate(m) })
 	}
-	c.awaited = map[identity]int{}
-	for _, m := range earliest {
+	for _, m := range again {
 		c.awaited[m.identity()]++
 	}
-	return earliest
+	return again
+}
+
+func (c *classifier) isOldDuplicate(m candidate) bool {
+	return c.republished[m.fingerprint] && !m.arrived.After(c.began)
 }
 
 // passedOldMessages reports whether no old message can be waiting behind new ones.
 func (c *classifier) passedOldMessages() bool {
-	passedInOrder := !c.sawPriority && c.inLine >= c.length
+	passedInOrder := !c.sawPriority && c.seenWithoutPriority >= c.length
 	return c.wasEmpty || passedInOrder
 }
 
-func (c *classifier) hasReconsidered() bool { return c.awaited != nil }
+func (c *classifier) hasReconsidered() bool { return len(c.awaited) > 0 }
 
-// canBeOld reports whether a wrong clock explains the latest of the messages that would fill the
-// gap. If not, the gap more likely comes from a colleague.
+// canBeOld reports whether a clock that is ahead explains why latest looks new. Otherwise a colleague
+// has probably removed the missing messages.
 func (c *classifier) canBeOld(latest candidate, hasWaited bool) bool {
-	// If exactly the missing number was skipped, nothing seems to have come or gone. A stop has
-	// checked its clock, so its time weighs more than that.
-	addsUp := len(c.doubtful) == c.remaining && !latest.hasCheckedClock
+	// If as many messages were skipped as are missing, probably none has arrived or left. The time
+	// of a stop is more reliable than that, because a stop compares its clock with the broker's.
+	addsUp := len(c.doubtful) == c.remaining && !latest.hasStopTime
 	neededLead := latest.arrived.Sub(c.began)
 	leadIsProven := neededLead <= c.clockLead
 	leadIsTolerable := hasWaited && neededLead <= c.clockLead+clockTolerance

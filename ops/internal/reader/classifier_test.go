@@ -10,7 +10,10 @@ import (
 var began = time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC)
 
 // arrivedAt returns a message that says it arrived that long after reading began.
-func arrivedAt(sinceStart time.Duration) candidate { return candidate{arrived: began.Add(sinceStart)} }
+func arrivedAt(sinceStart time.Duration) candidate {
+	at := began.Add(sinceStart)
+	return candidate{lastEvent: at, arrived: at}
+}
 
 func TestClassifierNamesItsReason(t *testing.T) {
 	t.Parallel()
@@ -47,7 +50,7 @@ func TestClassifierFillsAGapOnlyIfAClockExplainsIt(t *testing.T) {
 	t.Parallel()
 	const s = time.Second
 	stopped := arrivedAt(30 * s)
-	stopped.hasCheckedClock = true
+	stopped.hasStopTime = true
 	for name, test := range map[string]struct {
 		skipped              []candidate
 		atOnce, afterTheWait bool

@@ -54,6 +54,7 @@ type incident struct {
 	Spread     time.Duration // they arrived within this time before the start
 	TimeHeader string        // the header with a message's time of arrival; "" means none
 	Skew       time.Duration // how far that time is ahead of the reader's clock
+	NotDue     bool          // the first message was parked a day before its due time
 	Priorities bool
 	Twins      bool // all messages are identical
 
@@ -85,6 +86,7 @@ func newIncident(r *rand.Rand) incident {
 		Length:     pick(r, 5, 40, 250, 600),
 		Spread:     pick(r, s, time.Minute, 2*time.Hour),
 		TimeHeader: pick(r, ladder.HeaderFailureLast, ladder.HeaderFailureLast, wire.HeaderPass),
+		NotDue:     oneIn(r, 8),
 		Priorities: oneIn(r, 4),
 		Twins:      oneIn(r, 8),
 		Trickle:    pick(r, 0, 0, 0, s, s/3, s/15, s/60),
@@ -125,7 +127,7 @@ type outcome struct {
 	Newcomers  int  // other messages that the caller got
 	Early      int  // those newcomers that arrived within clockTolerance of the start
 	AfterEmpty int  // those newcomers that arrived after the reader had found the queue empty
-	Disturbed  bool // the colleague has taken an old message
+	Taken      int  // old messages that the colleague has taken
 	// AddsUp means that as many messages had come as had gone when the queue first became empty.
 	AddsUp bool
 }
@@ -162,6 +164,9 @@ func (in incident) run(t *testing.T, random *rand.Rand) outcome {
 		onDeliver:     p.onDeliver,
 		onEmpty:       p.onEmpty,
 	}
+	if in.NotDue {
+		p.queue.publish(fakeMessage{id: "not due", timeHeader: ladder.HeaderNotBefore, time: time.Now().Add(24 * time.Hour)})
+	}
 	for left := in.Length; left > 0; left-- {
 		p.addNew(in.Spread * time.Duration(left) / time.Duration(in.Length))
 	}
@@ -192,7 +197,7 @@ func (in incident) run(t *testing.T, random *rand.Rand) outcome {
 
 // read uses a reader as package ops does.
 func (p *play) read(ctx context.Context, s *session.Session) (incomplete bool, err error) {
-	r := &Reader{Session: s, Queue: "failed", Limit: p.Limit}
+	r := &Reader{Session: s, Queue: "failed", Limit: p.Limit, OnlyDueMessages: true}
 	if p.Limit == 0 {
 		r.MaxWait = ContentionTimeout
 	}
@@ -272,7 +277,9 @@ func (p *play) trickle() {
 
 func (p *play) disturb() {
 	for _, m := range p.queue.take(p.Takes) {
-		p.Disturbed = p.Disturbed || m.serial <= p.lastOld
+		if m.serial <= p.lastOld {
+			p.Taken++
+		}
 		if p.Colleague == holds {
 			p.after(p.Holds, func() { p.queue.requeue(m) })
 		}

@@ -20,6 +20,7 @@ func TestModel(t *testing.T) {
 	t.Parallel()
 	for seed := range *seeds {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
+			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				random := rand.New(rand.NewPCG(seed, 0))
 				in := newIncident(random)
@@ -32,11 +33,11 @@ func TestModel(t *testing.T) {
 
 // brokenPromise returns what the reader has done wrong, or "".
 func brokenPromise(in incident, o outcome) string {
-	inOrder := !o.Disturbed && !in.Priorities && !in.Twins
+	inOrder := o.Taken == 0 && !in.Priorities && !in.Twins
 	// Only its time tells a newcomer from an old message that it has overtaken or replaced.
 	canTell := inOrder || in.hasRightClock()
 	// These newcomers look exactly like old messages from a clock that is ahead.
-	fillGap := o.Disturbed && o.Newcomers <= o.Missed
+	fillGap := o.Taken > 0 && o.Newcomers <= o.Missed
 	likeWrongClock := fillGap && (o.AddsUp || o.Early == o.Newcomers)
 	switch {
 	case o.Endless:
@@ -53,6 +54,8 @@ func brokenPromise(in incident, o outcome) string {
 		return "it takes a newcomer"
 	case o.Missed > o.Newcomers && !o.Incomplete:
 		return "it misses a message, and does not say so"
+	case o.Missed > o.Taken && in.hasRightClock() && !isOutrun(in) && in.Colleague != expires:
+		return "it leaves a message that nobody else has taken"
 	}
 	return ""
 }
@@ -60,9 +63,14 @@ func brokenPromise(in incident, o outcome) string {
 // mayFail reports whether a reader can have a reason not to find all old messages.
 func mayFail(in incident) bool {
 	hasNewcomers := in.Trickle > 0 || in.Burst > 0 || in.FailAgain
-	// Newcomers overtake the old messages at over a quarter of the network's speed.
-	isOutrun := in.Priorities && in.Trickle > 0 && in.Trickle < 4*in.PerMessage
 	// The stop has checked its clock, so the reader's own clock is wrong.
 	doubtsStop := in.TimeHeader == wire.HeaderPass && in.Skew > clockTolerance
-	return in.Colleague != nobody || isOutrun || doubtsStop || (hasNewcomers && !in.hasRightClock())
+	return in.Colleague != nobody || isOutrun(in) || doubtsStop || (hasNewcomers && !in.hasRightClock())
+}
+
+// isOutrun reports whether newcomers arrive at over a quarter of the network's speed, while the
+// reader must skip many messages to find the old ones.
+func isOutrun(in incident) bool {
+	skipsMany := in.Priorities || in.Twins
+	return skipsMany && in.Trickle > 0 && in.Trickle < 4*in.PerMessage
 }

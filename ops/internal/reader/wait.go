@@ -1,0 +1,94 @@
+package reader
+
+import (
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
+)
+
+// A wait limits how long a reader goes on without finding an old message. New messages may never
+// stop coming, so they do not prolong the wait. Only a shrinking backlog does, because old messages
+// can stand behind many new ones with a higher priority.
+type wait struct {
+	deadline time.Time
+	backlog  int // the ready messages at the last count
+	// forRequeue means that the queue was empty, so only a requeued message can be old.
+	forRequeue bool
+}
+
+const (
+	// backlogInterval is the time within which the backlog must shrink.
+	backlogInterval = 5 * time.Second
+	// redeliveryTimeout is how long a reader waits for the next message that it has requeued.
+	redeliveryTimeout = 2 * time.Second
+)
+
+func newWait() wait {
+	return wait{deadline: time.Now().Add(backlogInterval), backlog: math.MaxInt}
+}
+
+func (w *wait) timedOut() bool { return !time.Now().Before(w.deadline) }
+
+// continueWaiting follows each fetch that has brought no old message. It sets r.ended if no more
+// old message can be expected.
+func (r *Reader) continueWaiting(ctx context.Context, w *wait, isEmpty bool) error {
+	if isEmpty && !w.forRequeue {
+		r.classifier.wasEmpty = true
+		*w = wait{deadline: time.Now().Add(r.requeueTimeout()), forRequeue: true}
+	}
+	timedOut := w.timedOut()
+	if timedOut && !w.forRequeue {
+		timedOut = !r.extendIfShrinking(ctx, w)
+	}
+	if !isEmpty && !timedOut {
+		return nil
+	}
+	if again := r.classifier.reconsider(timedOut); len(again) > 0 {
+		*w = newWait()
+		return r.readAgain(again)
+	}
+	if timedOut || r.classifier.reachedCount() {
+		r.ended = true
+		return nil
+	}
+	return await.Sleep(ctx, pollInterval)
+}
+
+// requeueTimeout returns how long to wait at an empty queue for messages to be requeued.
+func (r *Reader) requeueTimeout() time.Duration {
+	switch {
+	case r.classifier.hasReconsidered():
+		return max(r.MaxWait, redeliveryTimeout)
+	case r.contended: // AwaitOthers has already waited in vain
+		return 0
+	}
+	return r.MaxWait
+}
+
+// extendIfShrinking counts the queue, and extends the wait if the backlog has shrunk. A count that
+// fails reads as 0, which ends the wait one interval later.
+func (r *Reader) extendIfShrinking(ctx context.Context, w *wait) (extended bool) {
+	state, _ := broker.Count(ctx, r.Session, r.Queue)
+	if state.Messages >= w.backlog {
+		return false
+	}
+	*w = wait{deadline: time.Now().Add(backlogInterval), backlog: state.Messages}
+	return true
+}
+
+// readAgain requeues skipped messages, so that the reader gets them a second time.
+func (r *Reader) readAgain(messages []candidate) error {
+	tags := map[uint64]bool{}
+	for _, m := range messages {
+		if err := r.Session.Channel.Nack(m.tag, false, true); err != nil {
+			return err
+		}
+		tags[m.tag] = true
+	}
+	r.unacked = slices.DeleteFunc(r.unacked, func(m unackedMessage) bool { return tags[m.tag] })
+	return nil
+}
