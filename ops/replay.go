@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -256,15 +255,7 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 			p.nacked++
 		}
 	}
-	if !slices.ContainsFunc(messages, func(m wire.Republished) bool { return m.Target == wire.ToQueue }) {
-		return settleAll(r, messages, errs, &p.result, p.failFast)
-	}
-	for i, m := range messages {
-		if err := settle(r, &m, p.explainUnroutable(errs[i], m), &p.result); err != nil {
-			return err
-		}
-	}
-	return nil
+	return p.settleAll(r, messages, errs)
 }
 
 func (p *replayer) recordSent(messages []*replayMessage, errs []error, sent time.Time) {
@@ -325,42 +316,38 @@ func (o *Operator) openPublisher(ctx context.Context) (*ladder.Publisher, error)
 	return p, nil
 }
 
-// settle acknowledges a message that was republished. If failure is not nil, it stays in its queue.
-// An error ends the replay.
-func settle(r *reader.Reader, m *wire.Republished, failure error, result *Result) error {
-	if errors.Is(failure, session.ErrDeliveriesLost) {
-		return failure
-	}
-	if failure != nil {
-		r.Keep(*m.Delivery)
-		result.addError(failure)
-		return nil
-	}
-	result.addDone(m)
-	r.MarkRepublished(*m.Delivery)
-	return m.Delivery.Ack(false)
-}
-
-// settleAll calls settle for each message and its publish error. If failFast is set, an error that
-// is not the message's own fault is returned instead, because the next batch would fail too.
-func settleAll(r *reader.Reader, sent []wire.Republished, errs []error, result *Result, failFast bool) (failure error) {
+// settleAll acknowledges each message that was republished, and keeps the others in their queue. It
+// returns a publish error that must end the replay.
+func (p *replayer) settleAll(r *reader.Reader, sent []wire.Republished, errs []error) (failure error) {
 	for i, err := range errs {
-		if err != nil && failFast && !isMessageError(err) {
+		m := &sent[i]
+		switch {
+		case err == nil:
+			p.result.addDone(m)
+			r.MarkRepublished(*m.Delivery)
+			if err := m.Delivery.Ack(false); err != nil {
+				return cmp.Or(failure, err)
+			}
+		case p.endsReplay(err):
 			failure = err
-			continue
-		}
-		if err := settle(r, &sent[i], describeUnsent(&sent[i], err), result); err != nil {
-			return err
+		case m.Target == wire.ToQueue:
+			r.Keep(*m.Delivery)
+			p.result.addError(p.explainUnroutable(err, *m))
+		default:
+			r.Keep(*m.Delivery)
+			p.result.addError(describeUnsent(m, err))
 		}
 	}
 	return failure
 }
 
-// describeUnsent adds the message's name to the error of its publish, which can be nil.
+// endsReplay reports whether the next batch would fail with the same publish error.
+func (p *replayer) endsReplay(err error) bool {
+	return errors.Is(err, session.ErrDeliveriesLost) || (p.failFast && !isMessageError(err))
+}
+
+// describeUnsent adds the message's name to the error of its publish.
 func describeUnsent(m *wire.Republished, err error) error {
-	if err == nil {
-		return nil
-	}
 	if errors.Is(err, wire.ErrUserID) {
 		return fmt.Errorf("%w: %s is from user %q: connect as that user or as one with the tag impersonator, or pass --drop-user-ids",
 			ErrUserID, wire.DescribeMessage(m.Delivery.MessageId), m.Delivery.UserId)

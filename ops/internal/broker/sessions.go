@@ -28,7 +28,8 @@ func (c *Client) WithReusableSession(ctx context.Context, f func(*session.Sessio
 	// connection requeues the unacknowledged messages.
 	defer func() {
 		hasSucceeded := err == nil && ctx.Err() == nil
-		if c.Pool != nil && isClean && hasSucceeded {
+		isReusable := isClean && hasSucceeded && !s.HasLostDeliveries()
+		if c.Pool != nil && isReusable {
 			c.Pool.put(s)
 		} else {
 			err = errors.Join(err, s.Close(context.WithoutCancel(ctx)))
