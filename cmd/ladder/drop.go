@@ -25,10 +25,16 @@ type queueDrop[T any] struct {
 	drop      func(o *ops.Operator, note string, choose func(T) bool) (ops.Result, error)
 }
 
+// A dropCount is what the prompt has counted.
+type dropCount struct {
+	keys         overview.PendingKeys
+	isIncomplete bool // the count may have missed matching messages
+}
+
 // run deletes the matching messages. Unless --yes is set, it asks for confirmation, and deletes
 // only the messages that the prompt has counted.
 func (d queueDrop[T]) run(ctx context.Context, o *ops.Operator, flags *ladderFlags, stdio streams) error {
-	counted := overview.PendingKeys{}
+	counted := &dropCount{keys: overview.PendingKeys{}}
 	prompt := confirmPrompt{
 		action:    d.action,
 		summarize: func(context.Context) (string, error) { return d.count(o, counted) },
@@ -41,24 +47,30 @@ func (d queueDrop[T]) run(ctx context.Context, o *ops.Operator, flags *ladderFla
 	*d.selection.unsearchable = unsearchableMessages{} // reset, or the dry run's messages would count twice
 	clear(d.selection.matchedIDs)
 
-	result, err := d.drop(o, d.Note, d.chooser(counted))
+	result, err := d.drop(o, d.Note, d.chooser(counted.keys))
 	hasSeenAll := err == nil && !result.Shared
-	if hasSeenAll && !counted.IsEmpty() {
-		printNotice(stdio.err, pluralize(counted.Count(), "counted message")+" had already left the queue.")
+	if hasSeenAll && !counted.keys.IsEmpty() {
+		printNotice(stdio.err, pluralize(counted.keys.Count(), "counted message")+" had left the queue, or had failed again.")
 	}
+	result.Shared = result.Shared || counted.isIncomplete
 	return reportSelected(stdio, flags, "dropped", d.selection, result, err)
 }
 
 // count adds the matching messages to counted, and returns a summary for the prompt. It uses a dry
 // run, which is not recorded in the journal.
-func (d queueDrop[T]) count(o *ops.Operator, counted overview.PendingKeys) (string, error) {
+func (d queueDrop[T]) count(o *ops.Operator, counted *dropCount) (string, error) {
 	result, err := d.drop(o.DryRun(), "none is dropped", func(message T) bool {
 		if d.matches(message) {
-			counted.Add(d.key(message))
+			counted.keys.Add(d.key(message))
 		}
 		return false
 	})
-	return fmt.Sprintf("%d of %s", counted.Count(), pluralize(result.Kept, d.kind+" message")), err
+	summary := fmt.Sprintf("%d of %s", counted.keys.Count(), pluralize(result.Kept, d.kind+" message"))
+	counted.isIncomplete = result.Shared
+	if counted.isIncomplete {
+		summary += "\n  Some messages were not counted, " + overview.WhyNotFound + ". They will not be deleted."
+	}
+	return summary, err
 }
 
 // chooser returns the function that chooses the messages to delete. After a prompt, that function

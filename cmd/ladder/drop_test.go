@@ -2,6 +2,7 @@ package main
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -78,7 +79,7 @@ func TestDropDeletesOnlyCountedMessages(t *testing.T) {
 		})
 		assert.Contains(t, r.err, "3 of 3 ")
 		assert.Contains(t, r.out, "dropped 1, kept 2\n")
-		assert.Contains(t, r.err, "ladder: 2 counted messages had already left the queue.\n")
+		assert.Contains(t, r.err, "ladder: 2 counted messages had left the queue, or had failed again.\n")
 		assert.Contains(t, s.do(s.drop+" --yes --search=good").out, "dropped 2, kept 0\n")
 	})
 }
@@ -108,7 +109,7 @@ func TestDropSparesAMessageThatHasFailedAgain(t *testing.T) {
 		s.await("mailer.failed", 1)
 	})
 	assert.Equal(t, "dropped 0, kept 1\n", r.out)
-	assert.Contains(t, r.err, "1 counted message had already left the queue.")
+	assert.Contains(t, r.err, "1 counted message had left the queue, or had failed again.")
 }
 
 func TestDropSparesAMessageThatWasRedirectedAndStoppedAgain(t *testing.T) {
@@ -127,4 +128,21 @@ func TestDropSparesAMessageThatWasRedirectedAndStoppedAgain(t *testing.T) {
 	})
 	assert.Equal(t, "dropped 1, kept 1\n", r.out)
 	assert.Equal(t, []string{"reminder"}, csvColumn(t, do("stopped list -o csv"), "destination"))
+}
+
+func TestDropSaysThatItsCountIsIncomplete(t *testing.T) {
+	t.Parallel()
+	s := newFailedFixture(t, 3, strconv.Itoa)
+	require.NoError(t, s.ch.Qos(1, 0, false))
+	held, err := s.ch.Consume("mailer.failed", "", false, false, false, false, nil)
+	require.NoError(t, err)
+	<-held
+	answer := func() string {
+		require.NoError(t, s.ch.Close())
+		return "drop"
+	}
+	r := answering(t, answer, slices.Concat(s.flags, strings.Fields("failed drop mailer --note=n"))...)
+	assert.Equal(t, exitNegative, r.code)
+	assert.Contains(t, r.err, "2 of 2 failed messages\n  Some messages were not counted")
+	assert.Contains(t, r.out, "dropped 2, kept 1\n")
 }
