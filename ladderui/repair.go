@@ -7,7 +7,6 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/ops"
@@ -72,15 +71,15 @@ func (h *handler) realign(r *request) (done string, err error) {
 	defer cancel()
 	progress := r.progressCounter("Realigned")
 	realigned, err := h.auditedOperator(r, "").Realign(ctx, func(so ops.Result) { progress(so.Done) })
+	if realigned.Shared {
+		err = errors.Join(err, errors.New("another reader held messages of the levels, and they were skipped: try again"))
+	}
 	return describeResult(realigned, "back on time", err)
 }
 
 // describeResult returns a sentence such as "3 messages replayed.", and joins err with the first
 // ten errors of the result.
 func describeResult(result ops.Result, done string, err error) (string, error) {
-	if result.Shared {
-		err = errors.Join(err, errors.New("some messages of this queue were not found, "+overview.WhyNotFound+": try again"))
-	}
 	done = humanize.Count(result.Done, "message") + " " + done + "."
 	if result.DroppedUserIDs > 0 {
 		done += " " + humanize.Count(result.DroppedUserIDs, "message") + " lost the UserId, because the page's user lacks the tag impersonator."

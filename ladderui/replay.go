@@ -146,6 +146,9 @@ func (h *handler) replayOrDrop(r *request, q queue, s selection, action messageA
 			return cmp.Or(action.overrideTarget, p.Destination)
 		}, nil)
 	}
+	if result.Shared {
+		err = errors.Join(err, overview.ErrOtherReader)
+	}
 	return describeResult(result, map[string]string{verbReplay: "replayed", verbDrop: "dropped"}[action.verb], err)
 }
 

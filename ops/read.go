@@ -22,9 +22,10 @@ type Result struct {
 	Done int `json:"done"`
 	// Kept is how many messages were not chosen or could not be published, and so stayed.
 	Kept int `json:"kept"`
-	// Errors says why chosen messages stayed in their queue. It has up to 100 errors.
+	// Errors says why chosen messages stayed in their queue, or why the operation must be repeated.
+	// It has up to 100 errors.
 	Errors []error `json:"-"`
-	// Unseen lists what could not be checked.
+	// Unseen lists what could not be checked, and other warnings.
 	Unseen []string `json:"unseen,omitempty"`
 	// Shared is true if the operation may have missed messages. In that case, repeat the operation.
 	//
@@ -32,7 +33,7 @@ type Result struct {
 	// operation on failed, parked or stopped messages waits about five seconds for that client to
 	// requeue them. A classic queue does not show a client that took messages earlier with
 	// basic.get. A TTL or a length limit can also remove messages during the operation, and a wrong
-	// clock can make them look like new ones, which never make up for missing ones.
+	// clock can make old messages look new.
 	Shared bool `json:"shared,omitempty"`
 	// Holding is how many messages are still in holding queues after [Operator.Move].
 	Holding int `json:"holding,omitempty"`

@@ -146,7 +146,7 @@ func (r *rescheduler) stop(ctx context.Context, s *session.Session) error {
 // reportReplay warns of a replay. If nothing was stopped, the warning is an error, because callers
 // repeat a stop until it stops nothing, and would then consider their work done.
 func (r *rescheduler) reportReplay() {
-	const warning = "another client has read the stopped messages, so a replay may be putting some back: stop again when it has ended"
+	const warning = "another client has read the stopped messages, so a replay may be putting some back: repeat the stop when the replay has ended"
 	if r.result.Done == 0 {
 		r.result.addFirstError(errors.New(warning))
 	} else {

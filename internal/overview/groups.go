@@ -167,7 +167,7 @@ type GroupScan struct {
 // WhyNotFound names the possible causes of ops.Result.Shared and ops.Scan.Shared.
 const WhyNotFound = "because of another reader, a TTL, a length limit or a wrong clock"
 
-// ErrOtherReader means that a queue can't be grouped now.
+// ErrOtherReader means that a queue was not read whole. Another reader is the usual cause.
 var ErrOtherReader = errors.New("some messages of this queue were not found, " + WhyNotFound + ": try again later")
 
 // ScanGroups groups all messages of a failed queue, or of the operator's parking queue. It never

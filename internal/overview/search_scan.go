@@ -160,7 +160,7 @@ func (q *queueScan) findGap(seen ops.Scan, err error) string {
 	case seen.Unread > 0:
 		return describeUnread(seen)
 	case int64(seen.Read) < q.expected:
-		return fmt.Sprintf("it had %s a moment ago, but showed %s. Another reader has the rest, or has just removed them.",
+		return fmt.Sprintf("it had %s a moment ago, but showed %s. Another reader, a TTL or a length limit may have taken the rest.",
 			humanize.Count(int(q.expected), "message"), humanize.Number(seen.Read))
 	case q.unsearchable > 0:
 		return "it has " + humanize.Count(q.unsearchable, "message") + " with a body that could not be searched"

@@ -15,7 +15,7 @@ import (
 
 // ErrDeliveriesLost means that the broker has taken back a session's unacknowledged deliveries, or
 // is about to. It wraps ErrNotConnected, but leaves out that error's text.
-var ErrDeliveriesLost = fmt.Errorf("the broker takes back the messages that were read%.0w", ErrNotConnected)
+var ErrDeliveriesLost = fmt.Errorf("stopped sending copies, because the originals go back into their queue%.0w", ErrNotConnected)
 
 // deliveryState is what a session knows about its deliveries.
 type deliveryState struct {
@@ -42,8 +42,8 @@ func (s *Session) HasLostDeliveries() bool {
 // may be sent on the publisher's session.
 //
 // If the publisher has reconnected, the cause may have ended s too. A machine that has slept, for
-// example, notices that only later. So CheckDeliveries pings the broker once for each publisher
-// that is newer than s. Otherwise it takes no round trip.
+// example, can notice one lost connection long before the other. So CheckDeliveries pings the
+// broker once for each publisher that is newer than s. Otherwise it takes no round trip.
 func (s *Session) CheckDeliveries(ctx context.Context, publisher *Session) error {
 	err := s.pingOnceAfter(ctx, publisher.openedAt)
 	switch {

@@ -28,8 +28,8 @@ const HeaderDeferred = "ladder-deferred"
 // HeaderPass marks the copies that an operator publishes in one pass through the levels, so that
 // the pass recognizes them when it reads them again. Handlers do not see it.
 //
-// In a stopped message, the header has the time of the stop instead. A replay by an earlier version
-// removes this header, but would pass a new one on to the handler.
+// In a stopped message, the header has the time of the stop instead. A header of its own would
+// reach handlers after a replay by an earlier version, which removes only this one.
 const HeaderPass = "ladder-pass"
 
 // SetStopTime records when a message enters a ladder's queue of stopped messages.
