@@ -328,7 +328,7 @@ func (p *replayer) settleAll(r *reader.Reader, sent []wire.Republished, errs []e
 			if err := m.Delivery.Ack(false); err != nil {
 				return cmp.Or(failure, err)
 			}
-		case p.endsReplay(err):
+		case p.endsReplay(r, err):
 			failure = err
 		case m.Target == wire.ToQueue:
 			r.Keep(*m.Delivery)
@@ -341,9 +341,10 @@ func (p *replayer) settleAll(r *reader.Reader, sent []wire.Republished, errs []e
 	return failure
 }
 
-// endsReplay reports whether the next batch would fail with the same publish error.
-func (p *replayer) endsReplay(err error) bool {
-	return errors.Is(err, session.ErrDeliveriesLost) || (p.failFast && !isMessageError(err))
+// endsReplay reports whether the next batch would fail too, given the error of a publish.
+func (p *replayer) endsReplay(r *reader.Reader, err error) bool {
+	lostOriginals := errors.Is(err, session.ErrDeliveriesLost) || r.Session.HasLostDeliveries()
+	return lostOriginals || (p.failFast && !isMessageError(err))
 }
 
 // describeUnsent adds the message's name to the error of its publish.

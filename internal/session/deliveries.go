@@ -15,7 +15,7 @@ import (
 
 // ErrDeliveriesLost means that the broker has taken back a session's unacknowledged deliveries, or
 // is about to. It wraps ErrNotConnected, but leaves out that error's text.
-var ErrDeliveriesLost = fmt.Errorf("stopped sending copies, because the originals go back into their queue%.0w", ErrNotConnected)
+var ErrDeliveriesLost = fmt.Errorf("stopped sending copies, because the originals go back into their queue, so try again%.0w", ErrNotConnected)
 
 // deliveryState is what a session knows about its deliveries.
 type deliveryState struct {

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
@@ -87,6 +88,24 @@ func TestNoCopyIsSentAfterItsOriginalHasGoneBack(t *testing.T) {
 			assert.Zero(t, s.depth(to))
 		})
 	}
+}
+
+// Each batch would otherwise wait in vain for a connection, and the replay would seem to hang.
+func TestReplayEndsIfTheBrokerStaysUnreachable(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, oneLevel)
+	replay := copiers["replay of failed messages"]
+	from, _ := replay.fill(s, 50)
+	operator, proxy := s.through()
+	cut := sync.OnceFunc(func() {
+		proxy.Refuse()
+		proxy.Cut()
+		s.waitForDepth(from, 50)
+	})
+	ctx := deadline.PerCall(fixture.Unhurried(t), 3*time.Second)
+	result, err := replay.run(ctx, operator, cut)
+	require.ErrorIs(t, err, ladder.ErrNotConnected)
+	assert.Empty(t, result.Errors)
 }
 
 // The broker gets a whole window of copies, and both connections are cut before any confirm.
