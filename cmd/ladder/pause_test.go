@@ -2,6 +2,8 @@ package main
 
 import (
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -42,6 +44,31 @@ func TestPauseAndResume(t *testing.T) {
 	_, err = ch.Consume("inbox", "again", false, false, false, false, nil)
 	require.NoError(t, err)
 	assert.Contains(t, try("pause", "inbox", "--for", "5s", "--wait", "5s").out, "can miss a pause")
+}
+
+func TestPauseNoticesAResumeWhileItWaits(t *testing.T) {
+	t.Parallel()
+	flags, address := at(t)
+	flags = append(flags, "--levels", "1")
+	do, ch := succeeding(t, flags), channel(t, address)
+	do("declare --consumer inbox=a")
+	_, err := ch.Consume("inbox", "busy", false, false, false, false, nil)
+	require.NoError(t, err)
+	// The command prints its first line after the pause has begun, and before it waits.
+	out := &writerWithHook{before: sync.OnceFunc(func() { do("resume inbox") })}
+	code := run(t.Context(), slices.Concat(flags, []string{"pause", "inbox", "--wait", "1s"}), streams{out: out, err: out})
+	assert.Equal(t, exitNegative, code)
+	assert.Contains(t, out.String(), "Another operator has resumed inbox")
+}
+
+type writerWithHook struct {
+	strings.Builder
+	before func()
+}
+
+func (w *writerWithHook) Write(p []byte) (int, error) {
+	w.before()
+	return w.Builder.Write(p)
 }
 
 // A consumer may need 20 seconds to notice a pause, and can stay subscribed while it finishes two
