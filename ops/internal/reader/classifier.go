@@ -50,7 +50,7 @@ const (
 	// These messages are certainly new.
 
 	afterEmpty  // the message came into a queue that had been empty
-	failedAgain // the message is both late and a lookalike
+	failedAgain // the message is late, and equals a republished one
 
 	// These messages are probably new.
 
@@ -110,17 +110,17 @@ func (c *classifier) classify(m candidate, now time.Time) verdict {
 
 func (c *classifier) judge(m candidate, now time.Time) verdict {
 	isLate := c.isLate(m, now)
-	isLookalike := c.isLookalike(m)
+	isRepublished := c.republished[m.fingerprint]
 	switch {
 	case m.redelivered && c.awaited[m.identity()] > 0:
 		return reconsidered
 	case c.wasEmpty && !m.redelivered: // an old message can return only by being requeued
 		return afterEmpty
-	case isLate && isLookalike:
+	case isLate && isRepublished:
 		return failedAgain
 	case isLate:
 		return late
-	case isLookalike:
+	case isRepublished && c.canBeBack(m):
 		return lookalike
 	case c.isBeyondLength(m):
 		return beyondLength
@@ -133,12 +133,11 @@ func (c *classifier) isLate(m candidate, now time.Time) bool {
 	return m.arrived.After(c.began) && m.arrived.Before(now.Add(clockTolerance))
 }
 
-func (c *classifier) isLookalike(m candidate) bool {
-	// A message that cannot overtake comes back behind all old messages. Before those have ended,
-	// an equal message is therefore an old duplicate.
+// canBeBack reports whether a republished message can have come back as m. A message that cannot
+// overtake comes back behind all old messages, so an equal message among those is an old duplicate.
+func (c *classifier) canBeBack(m candidate) bool {
 	canOvertake := m.priority > 0 || c.hasDefaultPriority
-	canBeBack := canOvertake || c.countInDoubt()
-	return canBeBack && c.republished[m.fingerprint]
+	return canOvertake || c.countInDoubt()
 }
 
 func (c *classifier) isBeyondLength(m candidate) bool {
@@ -208,8 +207,8 @@ func (c *classifier) passedOldMessages() bool {
 
 func (c *classifier) hasReconsidered() bool { return len(c.awaited) > 0 }
 
-// canBeOld reports whether a clock that is ahead explains why latest looks new. Otherwise a colleague
-// has probably removed the missing messages.
+// canBeOld reports whether a clock that is ahead explains why latest looks new. Otherwise a
+// colleague has probably removed the missing messages.
 func (c *classifier) canBeOld(latest candidate, hasWaited bool) bool {
 	// If as many messages were skipped as are missing, probably none has arrived or left. The time
 	// of a stop is more reliable than that, because a stop compares its clock with the broker's.

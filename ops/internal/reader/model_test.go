@@ -65,7 +65,10 @@ func mayFail(in incident) bool {
 	hasNewcomers := in.Trickle > 0 || in.Burst > 0 || in.FailAgain
 	// The stop has checked its clock, so the reader's own clock is wrong.
 	doubtsStop := in.TimeHeader == wire.HeaderPass && in.Skew > clockTolerance
-	return in.Colleague != nobody || isOutrun(in) || doubtsStop || (hasNewcomers && !in.hasRightClock())
+	// An identical message from a clock that is ahead looks like one that has failed again.
+	doubtsTwins := in.Twins && in.Action == replaying && in.Skew > 0
+	doubtsNewcomers := hasNewcomers && !in.hasRightClock()
+	return in.Colleague != nobody || isOutrun(in) || doubtsStop || doubtsTwins || doubtsNewcomers
 }
 
 // isOutrun reports whether newcomers arrive at over a quarter of the network's speed, while the
