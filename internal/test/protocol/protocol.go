@@ -109,6 +109,7 @@ const (
 	DeleteNoWait     Flags = 1 << 1
 	BindNoWait       Flags = 1 << 0
 	ConsumeNoAck     Flags = 1 << 1
+	CancelNoWait     Flags = 1 << 0
 	PublishMandatory Flags = 1 << 0
 	SettleMultiple   Flags = 1 << 0
 	NackRequeue      Flags = 1 << 1

@@ -20,16 +20,27 @@ const ContentionTimeout = 5 * time.Second
 // pollInterval is the time between two looks at a queue whose messages another reader may have.
 const pollInterval = 100 * time.Millisecond
 
+// minRequeued is the least growth of a queue that comes from requeued messages. Less than that can
+// be a trickle of new ones.
+const minRequeued = maxOrderedNack
+
 // AwaitOthers waits up to MaxWait until the queue has no consumer. This detects other readers,
 // because a quorum queue counts any reader with unacknowledged messages as a consumer.
+//
+// In a classic queue, the consumer disappears before its messages are back. So after a consumer,
+// AwaitOthers also waits until the queue has stopped growing.
 func (r *Reader) AwaitOthers(ctx context.Context) error {
+	var hadReader bool
 	for end := time.Now().Add(r.MaxWait); ; {
 		state, err := broker.Count(ctx, r.Session, r.Queue)
 		if _, refused := broker.AsRefusal(err); err != nil && !refused && !errors.Is(err, broker.ErrUncounted) {
 			return err // a refusal is ignored here, because the first read reports it
 		}
+		hasReader := state.Consumers > 0 || errors.Is(err, broker.ErrUncounted)
+		stillGrows := r.contended && state.Messages >= r.expectedLength+minRequeued
+		r.contended = hasReader || hadReader || stillGrows
 		r.expectedLength = state.Messages
-		r.contended = state.Consumers > 0 || errors.Is(err, broker.ErrUncounted)
+		hadReader = hasReader
 		if !r.contended || !time.Now().Before(end) || r.isStopped() {
 			return nil
 		}
@@ -60,17 +71,14 @@ func (r *Reader) RequeueAndWait(ctx context.Context) (back bool, err error) {
 // or be taken by other clients, so it waits only while the queue grows faster than a trickle of new
 // messages would explain.
 func (r *Reader) awaitLength(ctx context.Context, length, wanted int) (reached bool) {
-	const (
-		minGrowth = maxOrderedNack // within maxStall
-		maxStall  = time.Second
-	)
+	const maxStall = time.Second
 	for grownAt := time.Now(); time.Since(grownAt) < maxStall; {
 		time.Sleep(2 * time.Millisecond)
 		state, err := broker.Count(ctx, r.Session, r.Queue)
 		if err != nil || state.Messages >= wanted {
 			return err == nil
 		}
-		if state.Messages >= length+minGrowth {
+		if state.Messages >= length+minRequeued {
 			length = state.Messages
 			grownAt = time.Now()
 		}

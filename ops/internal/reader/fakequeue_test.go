@@ -4,13 +4,19 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"log/slog"
 	"maps"
 	"net"
 	"slices"
 	"strconv"
 	"sync"
+	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/test/protocol"
 )
 
@@ -51,15 +57,17 @@ type fakeQueue struct {
 	onEmpty       func()         // called if a basic.get finds no message
 	serving       sync.WaitGroup // ends with the connection
 
-	mu        sync.Mutex
-	ready     []*fakeMessage
-	unacked   map[uint64]*fakeMessage
-	published int
-	lastTag   uint64
-	prefetch  int
-	consumer  string          // the tag of the reader's consumer, or ""
-	window    map[uint64]bool // the delivery tags that count towards the consumer's prefetch
-	replies   chan fakeReply
+	mu             sync.Mutex
+	ready          []*fakeMessage
+	unacked        map[uint64]*fakeMessage
+	otherConsumers uint32
+	published      int
+	lastTag        uint64
+	qos            int             // the prefetch count of later consumers
+	prefetch       int             // that of the newest consumer
+	consumer       string          // the tag of the reader's newest consumer, or ""
+	window         map[uint64]bool // the delivery tags that count towards the consumer's prefetch
+	replies        chan fakeReply
 }
 
 type fakeMessage struct {
@@ -138,7 +146,25 @@ func (q *fakeQueue) settle(d protocol.Decoder) {
 	}
 }
 
-// dial can be called only once. It opens no real socket.
+// open returns the queue's only session, which ends with the test.
+func (q *fakeQueue) open(t *testing.T) *session.Session {
+	t.Helper()
+	s, err := session.Open(t.Context(), session.Config{
+		URLs:         []string{"amqp://fake?heartbeat=0"},
+		Dial:         q.dial,
+		DialTimeout:  time.Minute,
+		SetupTimeout: time.Minute,
+		WriteTimeout: time.Minute,
+	}, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	t.Cleanup(func() {
+		s.Drop(amqp.ErrClosed)
+		q.serving.Wait()
+	})
+	return s
+}
+
+// dial opens no real socket.
 func (q *fakeQueue) dial(context.Context, string, string) (net.Conn, error) {
 	const maxReplies = 1024 // more than a reader prefetches, so that nothing blocks with the lock
 	near, far := net.Pipe()
@@ -190,25 +216,34 @@ func (q *fakeQueue) answer(channel uint16, d protocol.Decoder) {
 	case protocol.ChannelClose:
 		q.send(channel, protocol.ChannelCloseOK)
 	case protocol.QueueDeclare:
-		const consumers = uint32(0) // colleagues come only after the reader has looked for them
-		q.send(channel, protocol.QueueDeclareOK, d.Name(), uint32(len(q.ready)), consumers)
+		q.send(channel, protocol.QueueDeclareOK, d.Name(), uint32(len(q.ready)), q.otherConsumers)
 	case protocol.BasicQos:
 		d.Long() // the limit in bytes
-		q.prefetch = int(d.Short())
+		q.qos = int(d.Short())
 		q.send(channel, protocol.BasicQosOK)
 	case protocol.BasicConsume:
 		d.Name()
 		q.consumer = d.ShortString()
+		q.prefetch = q.qos
 		q.window = map[uint64]bool{}
 		q.send(channel, protocol.BasicConsumeOK, q.consumer)
 	case protocol.BasicCancel:
-		q.send(channel, protocol.BasicCancelOK, q.consumer)
-		q.consumer = ""
+		q.cancel(channel, d)
 	case protocol.BasicGet:
 		q.get(channel)
 	case protocol.BasicAck, protocol.BasicNack:
 		q.settle(d)
 	default: // the other methods need no answer
+	}
+}
+
+func (q *fakeQueue) cancel(channel uint16, d protocol.Decoder) {
+	tag, options := d.ShortString(), d.Flags()
+	if tag == q.consumer {
+		q.consumer = ""
+	}
+	if !options.Has(protocol.CancelNoWait) {
+		q.send(channel, protocol.BasicCancelOK, tag)
 	}
 }
 

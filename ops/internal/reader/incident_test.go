@@ -2,7 +2,6 @@ package reader
 
 import (
 	"context"
-	"log/slog"
 	"math/rand/v2"
 	"strconv"
 	"sync"
@@ -170,16 +169,7 @@ func (in incident) run(t *testing.T, random *rand.Rand) outcome {
 	for left := in.Length; left > 0; left-- {
 		p.addNew(in.Spread * time.Duration(left) / time.Duration(in.Length))
 	}
-	s, err := session.Open(ctx, session.Config{
-		URLs:         []string{"amqp://fake?heartbeat=0"},
-		Dial:         p.queue.dial,
-		DialTimeout:  time.Minute,
-		SetupTimeout: time.Minute,
-		WriteTimeout: time.Minute,
-	}, slog.New(slog.DiscardHandler))
-	require.NoError(t, err)
-	defer p.queue.serving.Wait()
-	defer s.Drop(amqp.ErrClosed)
+	s := p.queue.open(t)
 
 	p.scheduleEvents()
 	inTime, stop := context.WithTimeout(ctx, in.timeLimit())

@@ -49,7 +49,7 @@ func (r *Reader) continueWaiting(ctx context.Context, w *wait, isEmpty bool) err
 	}
 	if again := r.classifier.reconsider(timedOut); len(again) > 0 {
 		*w = newWait()
-		return r.readAgain(again)
+		return r.readAgain(ctx, again)
 	}
 	if timedOut || r.classifier.reachedCount() {
 		r.ended = true
@@ -81,7 +81,10 @@ func (r *Reader) extendIfShrinking(ctx context.Context, w *wait) (extended bool)
 }
 
 // readAgain requeues skipped messages, so that the reader gets them a second time.
-func (r *Reader) readAgain(messages []candidate) error {
+func (r *Reader) readAgain(ctx context.Context, messages []candidate) error {
+	if err := r.stopPrefetcher(ctx); err != nil { // its count of kept messages would become wrong
+		return err
+	}
 	tags := map[uint64]bool{}
 	for _, m := range messages {
 		if err := r.Session.Channel.Nack(m.tag, false, true); err != nil {

@@ -1,6 +1,7 @@
 package operating_test
 
 import (
+	"context"
 	"fmt"
 	"sync"
 	"testing"
@@ -119,6 +120,48 @@ func TestDropWaitsForAnotherReader(t *testing.T) {
 
 	briefly()
 	assert.Equal(t, ops.Result{Done: 300, Kept: 300}, drop("a", briefly))
+}
+
+// A classic queue shows a reader only as a consumer. Without one, a colleague would miss the messages
+// that the reader keeps, and not know it.
+func TestAReaderThatKeepsMessagesAlwaysHasAConsumer(t *testing.T) {
+	t.Parallel()
+	for name, read := range map[string]func(context.Context, *ops.Operator, func()) error{
+		"scan": func(ctx context.Context, o *ops.Operator, onMessage func()) error {
+			_, err := o.ScanFailed(ctx, boundQueue, func(*ladder.Delivery) bool {
+				onMessage()
+				return true
+			})
+			return err
+		},
+		"drop of a third": func(ctx context.Context, o *ops.Operator, onMessage func()) error {
+			n := 0
+			_, err := o.DropFailed(ctx, boundQueue, "test", func(*ladder.Delivery) bool {
+				onMessage()
+				n++
+				return n%3 == 0
+			})
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const messages = 900
+			s := newSmallSite(t)
+			s.durableQueue(failedQueue, amqp.Table{"x-queue-type": "classic"})
+			s.put(failedQueue, messages, func(i int) amqp.Publishing { return failedIn(boundQueue, i) })
+			ch := fixture.ChannelOn(t, s.conn)
+			seenWithConsumer := 0
+			require.NoError(t, read(fixture.Unhurried(t), s.operator, func() {
+				state, err := ch.QueueDeclarePassive(failedQueue, true, false, false, false, nil)
+				require.NoError(t, err)
+				if state.Consumers > 0 {
+					seenWithConsumer++
+				}
+			}))
+			assert.Equal(t, messages, seenWithConsumer)
+		})
+	}
 }
 
 func TestDropNoticesLostAcknowledgements(t *testing.T) {
