@@ -27,7 +27,8 @@ type Result struct {
 	Errors []error `json:"-"`
 	// Unseen lists what could not be checked, and other warnings.
 	Unseen []string `json:"unseen,omitempty"`
-	// Shared is true if the operation may have missed messages. In that case, repeat the operation.
+	// Shared is true if the operation may have missed messages. If you repeat the operation,
+	// remember that it then also takes the messages that have arrived meanwhile.
 	//
 	// The usual cause is another client that reads the queue. Unless [Operator.First] is used, an
 	// operation on failed, parked or stopped messages waits about five seconds for that client to

@@ -106,7 +106,7 @@ func (l queueList[T]) runWith(filter filter, flags *ladderFlags, parsed *kong.Co
 func reportScan(out io.Writer, seen ops.Scan, searched bool, listed int) {
 	switch {
 	case seen.Shared:
-		printNotice(out, messagesNotFound+".")
+		printNotice(out, messagesNotFound+": try again later.")
 	case seen.Unread > 0 && searched:
 		printProse(out, fmt.Sprintf("%s not searched, so there may be more matches: raise --most.", pluralize(seen.Unread, "more message")))
 	case seen.Unread > 0:
