@@ -95,10 +95,7 @@ func (r *rescheduler) lock(ctx context.Context, s *session.Session) error {
 	}
 	name := r.from.client.Ladder.String() + ".scan-lock"
 	for attempt := 0; ; attempt++ {
-		err := s.Do(ctx, func(ch *amqp.Channel) error {
-			_, err := ch.QueueDeclare(name, false, false, true, false, amqp.Table{"x-queue-type": "classic"})
-			return err
-		})
+		err := s.Do(ctx, func(ch *amqp.Channel) error { return broker.DeclareLock(ch, name) })
 		refusal, refused := broker.AsRefusal(err)
 		locked := refused && refusal.Code == amqp.ResourceLocked
 		forbidden := refused && !locked

@@ -6,9 +6,9 @@ import (
 	"encoding/binary"
 	"fmt"
 	"strconv"
-	"strings"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -25,11 +25,7 @@ type MessageKey struct {
 
 // KeyOfFailed returns the key of a failed message. The key changes if the message fails again.
 func KeyOfFailed(d *ladder.Delivery) MessageKey {
-	var deaths []string
-	for _, death := range d.Deaths {
-		deaths = append(deaths, fmt.Sprintf("%s (%s)", death.Queue, death.Reason))
-	}
-	routing := d.Destination + strings.Join(deaths, ", ")
+	routing := d.Destination + sheet.OriginOf(d).Died()
 	return MessageKey{
 		UnixMilli: lastFailure(d).UnixMilli(),
 		Hash:      Hash(d.Body, d.MessageId, d.CorrelationId, routing, d.ContentEncoding, fmt.Sprint(d.Headers)),
