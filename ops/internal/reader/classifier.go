@@ -33,9 +33,9 @@ type classifier struct {
 	// at least that far ahead.
 	clockLead time.Duration
 
-	republished map[uint64]bool  // by fingerprint
-	doubtful    []candidate      // the skipped messages that can be old after all
-	awaited     map[identity]int // how many of each reconsidered message are yet to come back
+	republished map[uint64]bool    // by fingerprint
+	doubtful    []messageFacts     // the skipped messages that can be old after all
+	awaited     map[arrivalKey]int // how many of each reconsidered message are yet to come back
 }
 
 // A verdict says whether a message is old, and why.
@@ -80,7 +80,7 @@ func newClassifier(now time.Time, length, limit int, hasDefaultPriority bool) *c
 		hasDefaultPriority: hasDefaultPriority,
 		remaining:          length,
 		republished:        map[uint64]bool{},
-		awaited:            map[identity]int{},
+		awaited:            map[arrivalKey]int{},
 	}
 	if c.limited {
 		c.remaining = min(length, limit)
@@ -89,11 +89,11 @@ func newClassifier(now time.Time, length, limit int, hasDefaultPriority bool) *c
 }
 
 // classify judges the next message of the queue, and counts it.
-func (c *classifier) classify(m candidate, now time.Time) verdict {
+func (c *classifier) classify(m messageFacts, now time.Time) verdict {
 	v := c.judge(m, now)
 	c.clockLead = max(c.clockLead, m.lastEvent.Sub(now))
 	if v == reconsidered {
-		c.awaited[m.identity()]--
+		c.awaited[m.arrivalKey()]--
 	} else if m.priority == 0 {
 		c.seenWithoutPriority++
 	}
@@ -108,11 +108,11 @@ func (c *classifier) classify(m candidate, now time.Time) verdict {
 	return v
 }
 
-func (c *classifier) judge(m candidate, now time.Time) verdict {
+func (c *classifier) judge(m messageFacts, now time.Time) verdict {
 	isLate := c.isLate(m, now)
 	isRepublished := c.republished[m.fingerprint]
 	switch {
-	case m.redelivered && c.awaited[m.identity()] > 0:
+	case m.redelivered && c.awaited[m.arrivalKey()] > 0:
 		return reconsidered
 	case c.wasEmpty && !m.redelivered: // an old message can return only by being requeued
 		return afterEmpty
@@ -129,18 +129,18 @@ func (c *classifier) judge(m candidate, now time.Time) verdict {
 }
 
 // isLate ignores a time far in the future, because that comes from a wrong clock.
-func (c *classifier) isLate(m candidate, now time.Time) bool {
+func (c *classifier) isLate(m messageFacts, now time.Time) bool {
 	return m.arrived.After(c.began) && m.arrived.Before(now.Add(clockTolerance))
 }
 
 // canBeBack reports whether a republished message can have come back as m. A message that cannot
 // overtake comes back behind all old messages, so an equal message among those is an old duplicate.
-func (c *classifier) canBeBack(m candidate) bool {
+func (c *classifier) canBeBack(m messageFacts) bool {
 	canOvertake := m.priority > 0 || c.hasDefaultPriority
 	return canOvertake || c.countInDoubt()
 }
 
-func (c *classifier) isBeyondLength(m candidate) bool {
+func (c *classifier) isBeyondLength(m messageFacts) bool {
 	// Without priorities, the old messages come first, unless another reader has requeued them.
 	mayBeRequeued := m.redelivered && !m.arrived.After(c.began)
 	isInOrder := !c.sawPriority && m.priority == 0 && !mayBeRequeued
@@ -151,7 +151,7 @@ func (c *classifier) isBeyondLength(m candidate) bool {
 	return c.reachedCount() && m.priority >= c.maxPriority
 }
 
-func (c *classifier) countOld(m candidate) {
+func (c *classifier) countOld(m messageFacts) {
 	if !c.reachedCount() {
 		c.sawPriority = c.sawPriority || m.priority > 0
 		c.maxPriority = max(c.maxPriority, m.priority, defaultPriority)
@@ -177,25 +177,25 @@ func (c *classifier) expectsNoMore() bool {
 // requeue them, and they count as old when they come back. That happens at most once.
 //
 // hasWaited says that other readers have had the time to requeue the missing messages.
-func (c *classifier) reconsider(hasWaited bool) (again []candidate) {
+func (c *classifier) reconsider(hasWaited bool) (again []messageFacts) {
 	if c.reachedCount() || !c.passedOldMessages() || c.hasReconsidered() {
 		return nil
 	}
-	slices.SortStableFunc(c.doubtful, func(a, b candidate) int { return a.arrived.Compare(b.arrived) })
+	slices.SortStableFunc(c.doubtful, func(a, b messageFacts) int { return a.arrived.Compare(b.arrived) })
 	earliest := c.doubtful[:min(len(c.doubtful), c.remaining)]
 	switch {
 	case len(earliest) == c.remaining && c.canBeOld(earliest[len(earliest)-1], hasWaited):
 		again = earliest
 	case hasWaited: // some messages are gone, but that is no reason to leave the duplicates
-		again = slices.DeleteFunc(slices.Clone(earliest), func(m candidate) bool { return !c.isOldDuplicate(m) })
+		again = slices.DeleteFunc(slices.Clone(earliest), func(m messageFacts) bool { return !c.isOldDuplicate(m) })
 	}
 	for _, m := range again {
-		c.awaited[m.identity()]++
+		c.awaited[m.arrivalKey()]++
 	}
 	return again
 }
 
-func (c *classifier) isOldDuplicate(m candidate) bool {
+func (c *classifier) isOldDuplicate(m messageFacts) bool {
 	return c.republished[m.fingerprint] && !m.arrived.After(c.began)
 }
 
@@ -209,7 +209,7 @@ func (c *classifier) hasReconsidered() bool { return len(c.awaited) > 0 }
 
 // canBeOld reports whether a clock that is ahead explains why latest looks new. Otherwise a
 // colleague has probably removed the missing messages.
-func (c *classifier) canBeOld(latest candidate, hasWaited bool) bool {
+func (c *classifier) canBeOld(latest messageFacts, hasWaited bool) bool {
 	// If as many messages were skipped as are missing, probably none has arrived or left. The time
 	// of a stop is more reliable than that, because a stop compares its clock with the broker's.
 	addsUp := len(c.doubtful) == c.remaining && !latest.hasStopTime

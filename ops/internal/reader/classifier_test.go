@@ -10,9 +10,9 @@ import (
 var began = time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC)
 
 // arrivedAt returns a message that says it arrived that long after reading began.
-func arrivedAt(sinceStart time.Duration) candidate {
+func arrivedAt(sinceStart time.Duration) messageFacts {
 	at := began.Add(sinceStart)
-	return candidate{lastEvent: at, arrived: at}
+	return messageFacts{lastEvent: at, arrived: at}
 }
 
 func TestClassifierNamesItsReason(t *testing.T) {
@@ -27,7 +27,7 @@ func TestClassifierNamesItsReason(t *testing.T) {
 	skipOne := func(c *classifier) { c.classify(arrivedAt(time.Second), now) }
 	for name, test := range map[string]struct {
 		before  func(*classifier)
-		message candidate
+		message messageFacts
 		want    verdict
 	}{
 		"from before the start":        {nothing, old, unsuspected},
@@ -52,14 +52,14 @@ func TestClassifierFillsAGapOnlyIfAClockExplainsIt(t *testing.T) {
 	stopped := arrivedAt(30 * s)
 	stopped.hasStopTime = true
 	for name, test := range map[string]struct {
-		skipped              []candidate
+		skipped              []messageFacts
 		atOnce, afterTheWait bool
 	}{
-		"the number adds up":             {[]candidate{arrivedAt(30 * s)}, true, true},
-		"it adds up with a stop":         {[]candidate{stopped}, false, false},
-		"there are too many":             {[]candidate{arrivedAt(30 * s), arrivedAt(31 * s)}, false, false},
-		"one came right after the start": {[]candidate{arrivedAt(s), arrivedAt(31 * s)}, false, true},
-		"a clock is far enough ahead":    {[]candidate{arrivedAt(30 * s), arrivedAt(time.Hour)}, true, true},
+		"the number adds up":             {[]messageFacts{arrivedAt(30 * s)}, true, true},
+		"it adds up with a stop":         {[]messageFacts{stopped}, false, false},
+		"there are too many":             {[]messageFacts{arrivedAt(30 * s), arrivedAt(31 * s)}, false, false},
+		"one came right after the start": {[]messageFacts{arrivedAt(s), arrivedAt(31 * s)}, false, true},
+		"a clock is far enough ahead":    {[]messageFacts{arrivedAt(30 * s), arrivedAt(time.Hour)}, true, true},
 	} {
 		for hasWaited, want := range map[bool]bool{false: test.atOnce, true: test.afterTheWait} {
 			c := newClassifier(began, 1, 0, true)

@@ -10,10 +10,10 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// A wait limits how long a reader goes on without finding an old message. New messages may never
+// An oldMessageWait limits how long a reader goes on without an old message. New messages may never
 // stop coming, so they do not prolong the wait. Only a shrinking backlog does, because old messages
 // can stand behind many new ones with a higher priority.
-type wait struct {
+type oldMessageWait struct {
 	deadline time.Time
 	backlog  int // the ready messages at the last count
 	// forRequeue means that the queue was empty, so only a requeued message can be old.
@@ -27,18 +27,18 @@ const (
 	redeliveryTimeout = 2 * time.Second
 )
 
-func newWait() wait {
-	return wait{deadline: time.Now().Add(backlogInterval), backlog: math.MaxInt}
+func newOldMessageWait() oldMessageWait {
+	return oldMessageWait{deadline: time.Now().Add(backlogInterval), backlog: math.MaxInt}
 }
 
-func (w *wait) timedOut() bool { return !time.Now().Before(w.deadline) }
+func (w *oldMessageWait) timedOut() bool { return !time.Now().Before(w.deadline) }
 
 // continueWaiting follows each fetch that has brought no old message. It sets r.ended if no more
 // old message can be expected.
-func (r *Reader) continueWaiting(ctx context.Context, w *wait, isEmpty bool) error {
+func (r *Reader) continueWaiting(ctx context.Context, w *oldMessageWait, isEmpty bool) error {
 	if isEmpty && !w.forRequeue {
 		r.classifier.wasEmpty = true
-		*w = wait{deadline: time.Now().Add(r.requeueTimeout()), forRequeue: true}
+		*w = oldMessageWait{deadline: time.Now().Add(r.requeueTimeout()), forRequeue: true}
 	}
 	timedOut := w.timedOut()
 	if timedOut && !w.forRequeue {
@@ -48,7 +48,7 @@ func (r *Reader) continueWaiting(ctx context.Context, w *wait, isEmpty bool) err
 		return nil
 	}
 	if again := r.classifier.reconsider(timedOut); len(again) > 0 {
-		*w = newWait()
+		*w = newOldMessageWait()
 		return r.readAgain(ctx, again)
 	}
 	if timedOut || r.classifier.reachedCount() {
@@ -71,17 +71,17 @@ func (r *Reader) requeueTimeout() time.Duration {
 
 // extendIfShrinking counts the queue, and extends the wait if the backlog has shrunk. A count that
 // fails reads as 0, which ends the wait one interval later.
-func (r *Reader) extendIfShrinking(ctx context.Context, w *wait) (extended bool) {
+func (r *Reader) extendIfShrinking(ctx context.Context, w *oldMessageWait) (extended bool) {
 	state, _ := broker.Count(ctx, r.Session, r.Queue)
 	if state.Messages >= w.backlog {
 		return false
 	}
-	*w = wait{deadline: time.Now().Add(backlogInterval), backlog: state.Messages}
+	*w = oldMessageWait{deadline: time.Now().Add(backlogInterval), backlog: state.Messages}
 	return true
 }
 
 // readAgain requeues skipped messages, so that the reader gets them a second time.
-func (r *Reader) readAgain(ctx context.Context, messages []candidate) error {
+func (r *Reader) readAgain(ctx context.Context, messages []messageFacts) error {
 	if err := r.stopPrefetcher(ctx); err != nil { // its count of kept messages would become wrong
 		return err
 	}

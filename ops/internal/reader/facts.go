@@ -11,8 +11,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// A candidate has the facts about a message from which a classifier decides.
-type candidate struct {
+// messageFacts are what a classifier knows about a message.
+type messageFacts struct {
 	tag         uint64
 	fingerprint uint64
 	priority    uint8
@@ -25,9 +25,9 @@ type candidate struct {
 	hasStopTime bool
 }
 
-// newCandidate describes a message. For onlyDue, see Reader.OnlyDueMessages.
-func newCandidate(raw *amqp.Delivery, onlyDue bool) candidate {
-	m := candidate{
+// factsOf describes a message. For onlyDue, see Reader.OnlyDueMessages.
+func factsOf(raw *amqp.Delivery, onlyDue bool) messageFacts {
+	m := messageFacts{
 		tag:         raw.DeliveryTag,
 		fingerprint: fingerprint(raw),
 		priority:    raw.Priority,
@@ -52,14 +52,14 @@ func lastFailureOrHop(headers amqp.Table) time.Time {
 	return time.UnixMilli(ms)
 }
 
-// An identity is the same for each delivery of a message, but changes if the message fails again.
-type identity struct {
+// An arrivalKey is the same for each delivery of a message, until the message fails again.
+type arrivalKey struct {
 	fingerprint uint64
 	arrived     int64
 }
 
-func (m candidate) identity() identity {
-	return identity{fingerprint: m.fingerprint, arrived: m.arrived.UnixMilli()}
+func (m messageFacts) arrivalKey() arrivalKey {
+	return arrivalKey{fingerprint: m.fingerprint, arrived: m.arrived.UnixMilli()}
 }
 
 var seed = maphash.MakeSeed()
