@@ -51,6 +51,7 @@ func TestClassifierFillsAGapOnlyIfAClockExplainsIt(t *testing.T) {
 	const s = time.Second
 	stopped := arrivedAt(30 * s)
 	stopped.hasStopTime = true
+	notDue := messageFacts{lastEvent: began, arrived: began.Add(time.Hour)}
 	for name, test := range map[string]struct {
 		skipped              []messageFacts
 		atOnce, afterTheWait bool
@@ -59,6 +60,7 @@ func TestClassifierFillsAGapOnlyIfAClockExplainsIt(t *testing.T) {
 		"it adds up with a stop":         {[]messageFacts{stopped}, false, false},
 		"there are too many":             {[]messageFacts{arrivedAt(30 * s), arrivedAt(31 * s)}, false, false},
 		"one came right after the start": {[]messageFacts{arrivedAt(s), arrivedAt(31 * s)}, false, true},
+		"one is merely not due yet":      {[]messageFacts{arrivedAt(30 * s), notDue}, false, false},
 		"a clock is far enough ahead":    {[]messageFacts{arrivedAt(30 * s), arrivedAt(time.Hour)}, true, true},
 	} {
 		for hasWaited, want := range map[bool]bool{false: test.atOnce, true: test.afterTheWait} {

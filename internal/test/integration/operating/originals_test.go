@@ -90,21 +90,30 @@ func TestNoCopyIsSentAfterItsOriginalHasGoneBack(t *testing.T) {
 	}
 }
 
-// Each batch would otherwise wait in vain for a connection, and the replay would seem to hang.
+// Each burst would otherwise wait in vain for a connection, and the replay would seem to hang.
 func TestReplayEndsIfTheBrokerStaysUnreachable(t *testing.T) {
 	t.Parallel()
+	const (
+		firstBatch = 100
+		messages   = firstBatch + 50
+	)
 	s := newSite(t, brokertest.For(t).Broker, oneLevel)
-	replay := copiers["replay of failed messages"]
-	from, _ := replay.fill(s, 50)
+	s.fail(messages)
 	operator, proxy := s.through()
-	cut := sync.OnceFunc(func() {
-		proxy.Refuse()
-		proxy.Cut()
-		s.waitForDepth(from, 50)
+	ctx := deadline.PerCall(fixture.Unhurried(t), 5*time.Second)
+	read := 0
+	// The cut comes after a batch, so that the replay needs no other connection to learn the limits.
+	result, err := operator.Rate(200).ReplayFailed(ctx, failedQueue, func(*ladder.Delivery) bool {
+		read++
+		if read == firstBatch+1 {
+			proxy.Refuse()
+			proxy.Cut()
+			require.True(t, testwait.Poll(testwait.Limit, func() bool { return s.depth(failedQueue) > 0 }))
+		}
+		return true
 	})
-	ctx := deadline.PerCall(fixture.Unhurried(t), 3*time.Second)
-	result, err := replay.run(ctx, operator, cut)
 	require.ErrorIs(t, err, ladder.ErrNotConnected)
+	assert.Equal(t, firstBatch, result.Done)
 	assert.Empty(t, result.Errors)
 }
 
