@@ -455,3 +455,29 @@ func TestDeferralsOfALargeBacklogAreLimited(t *testing.T) {
 		}
 	})
 }
+
+// Operators select a customer's waiting messages by this header.
+func TestEachRepublishedMessageHasItsKey(t *testing.T) {
+	t.Parallel()
+	for name, result := range map[string]error{
+		"retried":   errDown,
+		"postponed": ladder.RetryAfter(time.Minute),
+		"deferred":  ladder.UnavailableFor(errDown, time.Minute),
+	} {
+		run(t, func(t *testing.T, b *laddertest.Broker) {
+			var last *ladder.Delivery
+			key := func(d *ladder.Delivery) string {
+				if d.MessageId == "2" {
+					last = d
+				}
+				return keyInBody(d)
+			}
+			w := newWebhooks(b, ladder.ConsumerConfig{Key: key}, time.Millisecond)
+			w.down = result
+			w.send("acme", 2)
+			b.Drain()
+			assert.Equal(t, "acme", last.Headers[ladder.HeaderFailureKey], name)
+			assert.Equal(t, name == "retried", last.Failure != nil, name)
+		})
+	}
+}
