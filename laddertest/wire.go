@@ -14,10 +14,11 @@ import (
 func newDelivery(l *ladder.Ladder, m *message) amqp.Delivery {
 	headers := decodedHeaders(m.publishing.Headers)
 	exchange := m.exchange
-	if m.toExchange != "" {
-		exchange = m.toExchange // a consumer hides the way through the ladder, so it is left out here
-	} else if m.units > 0 {
+	if m.units > 0 {
 		exchange = addDeaths(l, m, headers)
+	}
+	if m.toExchange != "" {
+		exchange = m.toExchange // a consumer hides the exchange's entry queue, so it is left out here
 	}
 	timestamp := m.publishing.Timestamp
 	if !timestamp.IsZero() {

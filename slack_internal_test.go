@@ -1,0 +1,60 @@
+package ladder
+
+import (
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/wire"
+)
+
+// The message has a delay of 700 seconds, and waits in the levels 9 and 8, for 768 seconds.
+func TestUsedSlack(t *testing.T) {
+	t.Parallel()
+	const (
+		high, low = "ladder.25x1s.level-09", "ladder.25x1s.level-08"
+		added     = 68 * time.Second
+	)
+	type hops map[string]int // when the message has left each queue, in seconds after the publish
+	punctual := hops{high: 512, low: 768}
+	sent := time.Date(2026, 12, 24, 9, 0, 0, 0, time.UTC)
+	for name, c := range map[string]struct {
+		slack     float64
+		timestamp time.Time
+		hops      hops
+		deferred  bool
+		want      time.Duration
+	}{
+		"by the config":               {slack: 0.125, hops: punctual, want: added},
+		"by the Timestamp":            {timestamp: sent, hops: punctual, want: added},
+		"no evidence":                 {hops: punctual},
+		"a Timestamp in the future":   {timestamp: sent.Add(time.Hour), hops: punctual},
+		"a deferral":                  {slack: 0.125, hops: punctual, deferred: true},
+		"late in the first level":     {timestamp: sent, hops: hops{high: 4000, low: 4256}, want: added},
+		"late, and no Timestamp":      {slack: 0.125, hops: hops{high: 4000, low: 4256}, want: 96 * time.Second},
+		"late, and unlimited slack":   {slack: 1, hops: hops{high: 4000, low: 4256}, want: 128 * time.Second},
+		"late in the second level":    {slack: 0.125, hops: hops{high: 512, low: 4000}, want: added},
+		"expired in the user's queue": {slack: 0.125, hops: hops{high: 512, low: 768, "orders": 4000}, want: added},
+		"another ladder":              {slack: 0.125, hops: hops{"old.25x1s.level-09": 512, "old.25x1s.level-08": 768}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l, err := New(Config{Slack: c.slack})
+			require.NoError(t, err)
+			var deaths []any
+			for queue, seconds := range c.hops {
+				deaths = append(deaths, wire.Death{Queue: queue, Time: sent.Add(time.Duration(seconds) * time.Second)}.Table())
+			}
+			raw := &amqp.Delivery{RoutingKey: l.route(768, "d").Key, Headers: amqp.Table{"x-death": deaths}}
+			d := &Delivery{NotBefore: sent.Add(700 * time.Second)}
+			d.Timestamp = c.timestamp
+			if c.deferred {
+				d.Headers = amqp.Table{wire.HeaderDeferred: true}
+			}
+			assert.Equal(t, c.want, l.usedSlack(d, raw))
+		})
+	}
+}
