@@ -330,6 +330,17 @@ func TestBacklogStaysInTheQueueIfAllKeysAreDown(t *testing.T) {
 	})
 }
 
+func TestBurstBeyondTheLimitOfDeferralsIsLate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newModel(10, 20, func(string) (time.Duration, error) { return time.Second, nil })
+		m.send(30_000, 1)
+		m.run(time.Minute)
+		assert.InDelta(t, 10_000+60*250, m.deferrals, 100, "the limit is reached")
+		assert.False(t, m.replicas[0].gate.CausedDelay(m.began))
+	})
+}
+
 // A hold that begins during the wait for the rate limit must still stop the call.
 func TestKeyIsHeldBetweenNextAndStart(t *testing.T) {
 	t.Parallel()
