@@ -27,6 +27,7 @@ type decision struct {
 	policyGaveUp    bool
 	policyPanic     *PanicError // or nil
 	deferred        bool        // the message waits for its customer key, or for the end of a pause
+	busySince       time.Time   // the value of headerBusySince, or zero
 	failedProbe     bool        // the attempt tested whether an outage is over, and the dependency was still down
 	reason          string      // why the attempt failed
 	delayWarning    string      // why the requested delay was changed, for the log
