@@ -91,9 +91,14 @@ func (b *breaker) recordFailure(now time.Time, probe bool, id string, wait, free
 			wait = minProbeInterval
 		}
 	}
-	if next := now.Add(min(wait, maxRetryAfter)); next.After(b.nextProbeAt) {
-		b.nextProbeAt = next
+	b.delayProbe(now.Add(min(wait, maxRetryAfter)), cause)
+	return counts
+}
+
+// delayProbe puts off the next probe until the given time, unless the probe is due even later.
+func (b *breaker) delayProbe(until time.Time, cause error) {
+	if until.After(b.nextProbeAt) {
+		b.nextProbeAt = until
 		b.lastErr = cause
 	}
-	return counts
 }
