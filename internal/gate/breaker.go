@@ -36,6 +36,7 @@ type breaker struct {
 	lastErr        error     // the failure that set nextProbeAt
 	probeInterval  time.Duration
 	nextProbeAt    time.Time
+	spaced         bool   // the rate limit needs a longer gap than probeInterval; see spaceProbes
 	runningProbeID uint64 // 0 if no probe is running
 
 	lastProbed [2]string // the message IDs of the last two failed probes

@@ -19,8 +19,15 @@ func (p Permit) recordSuccess() {
 	}
 }
 
+// spaceProbes puts off a key's next probe after a probe has failed. g.mu must be locked.
+func (g *Gate) spaceProbes(b *breaker, now time.Time, cause error) {
+	gap := g.probeGap(b, now)
+	b.spaced = gap > b.probeInterval
+	b.delayProbe(now.Add(gap), cause)
+}
+
 // probeGap returns the least time from a key's failed probe to its next probe. The result is 0
-// without a rate limit. g.mu must be locked.
+// without a rate limit.
 func (g *Gate) probeGap(b *breaker, now time.Time) time.Duration {
 	// A key's own success resets its breaker, so a success after the trip belongs to another key.
 	// Without one, all keys may be down, and a gap would only delay their recovery.
@@ -42,4 +49,14 @@ func (g *Gate) longestProbeGap(outage time.Duration) time.Duration {
 		return min(longest, g.config.MaxAge/2)
 	}
 	return longest
+}
+
+// longestSpreadAfterGap returns how long after the next probe a key's deferred messages may return.
+// The key can recover early in a gap, and the gap then uses up half of a new message's MaxAge. The
+// spread uses another quarter, which leaves the last quarter for the wait in the queue.
+func (g *Gate) longestSpreadAfterGap(b *breaker) time.Duration {
+	if b.spaced && g.config.MaxAge > 0 {
+		return g.config.MaxAge / 4
+	}
+	return maxDeferral
 }

@@ -25,10 +25,18 @@ type spacingTest struct {
 func testSpacing(t *testing.T, interval time.Duration, test func(s *spacingTest)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := &spacingTest{T: t, gate: newKeyedGate(10)}
+		s := &spacingTest{T: t}
+		s.gate = New(Config{
+			Interval:    interval,
+			Alone:       true,
+			Concurrency: 10,
+			Unit:        time.Second,
+			Horizon:     time.Hour,
+			OnTrip:      func(Hold) {},
+			OnExtend:    func(h Hold) { s.extended = h },
+			OnReset:     func(Hold, time.Duration, string) {},
+		})
 		defer s.gate.Stop()
-		s.gate.limiter = newRateLimiter(interval, true)
-		s.gate.config.OnExtend = func(h Hold) { s.extended = h }
 		test(s)
 	})
 }
@@ -185,7 +193,8 @@ func TestLimitsOfTheGapBetweenProbes(t *testing.T) {
 			s.gate.config.MaxAge = c.maxAge
 			s.gate.config.Horizon = cmp.Or(c.horizon, time.Hour)
 			s.holdBack(1, c.outage/2)
-			s.gate.keys.byName["down"].deferredAt = time.Now() // a key without messages would be released
+			// A key without messages would be released.
+			s.gate.update(func(now time.Time) { s.gate.keys.byName["down"].deferredAt = now })
 			time.Sleep(c.outage / 2)
 			assert.Equal(s, c.want, s.failProbe(0), name)
 		})
@@ -241,4 +250,37 @@ func TestHoldShowsTheFailureThatStartedTheGap(t *testing.T) {
 		assert.Equal(s, time.Minute, time.Until(s.extended.NextProbe))
 		assert.Equal(s, errProbe, s.extended.LastErr)
 	})
+}
+
+// longestStayAfterProbe defers many messages of the key "down". It returns the longest time for
+// which one of them stays in the ladder after the next probe is due.
+func (s *spacingTest) longestStayAfterProbe() (longest time.Duration) {
+	scheduler := NewScheduler[int](s.gate, 1)
+	for range 100 {
+		scheduler.Add("down", time.Time{}, 0)
+		step := scheduler.Next(time.Second)
+		require.Equal(s, Defer, step.Action)
+		longest = max(longest, step.Wait-time.Until(s.extended.NextProbe))
+	}
+	return longest
+}
+
+func TestMessagesReturnFromAGapBeforeTheyAreTooOld(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		interval, maxAge time.Duration
+		early            bool
+	}{
+		"a gap":                   {interval: time.Minute, maxAge: 2 * time.Minute, early: true},
+		"no MaxAge":               {interval: time.Minute},
+		"no rate limit":           {maxAge: 2 * time.Minute},
+		"a rate with room enough": {interval: time.Millisecond, maxAge: 2 * time.Minute},
+	} {
+		testSpacing(t, c.interval, func(s *spacingTest) {
+			s.gate.config.MaxAge = c.maxAge
+			s.holdBack(1, 10*time.Minute)
+			s.failProbe(0)
+			assert.Equal(s, c.early, s.longestStayAfterProbe() <= 30*time.Second, name)
+		})
+	}
 }
