@@ -101,6 +101,16 @@ func (m *model) addReplica() {
 	m.replicas = append(m.replicas, &replica{gate: g, scheduler: NewScheduler[*message](g, (m.prefetch-m.concurrency)/2)})
 }
 
+// limitRate shares a rate limit among the present replicas, and gives their messages a maximum age.
+func (m *model) limitRate(interval, maxAge time.Duration) {
+	for _, r := range m.replicas {
+		r.gate.config.Interval = interval
+		r.gate.config.MaxAge = maxAge
+		r.gate.limiter = newRateLimiter(interval, true)
+		r.gate.SetShare(len(m.replicas), time.Time{}, time.Time{})
+	}
+}
+
 // restartReplica replaces the oldest replica, which still finishes its running calls.
 func (m *model) restartReplica() {
 	old := m.replicas[0]
@@ -187,6 +197,9 @@ func (m *model) takeSteps(r *replica) (wait time.Duration) {
 		case step.Action == Defer:
 			m.deferMessage(r, step.Message, step.Wait)
 		case step.Action == Start:
+			if untilPermit := r.gate.State().Wait; untilPermit > 0 {
+				return untilPermit
+			}
 			m.handle(r)
 		case step.Action == Receive && len(r.delivered) > 0:
 			r.scheduler.Add(r.delivered[0].key, r.delivered[0].deferredUntil, r.delivered[0])
