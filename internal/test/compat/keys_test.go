@@ -1,6 +1,19 @@
 package compat
 
-import "testing"
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
+)
 
 // withKeys is the first release with consumers' keys, and with messages for users' exchanges.
 const withKeys = "f6127e9c"
@@ -27,4 +40,35 @@ var storedWithKeys = map[string][]string{
 func TestDataOfKeysAndExchangesSurvivesUpgradeAndRollback(t *testing.T) {
 	t.Parallel()
 	requireDataSince(t, withKeys, storedWithKeys)
+}
+
+// beforeBusySince is the last release whose deferrals store neither the key nor the due time.
+const beforeBusySince = "14401577"
+
+func TestDataOfBusyAndHeldKeysSharedWithAnEarlierRelease(t *testing.T) {
+	t.Parallel()
+	oldProgram, newProgram := treeOf(t, beforeBusySince).program(t, "keyed"), workingTree(t).program(t, "keyed")
+	s := newSite(t)
+	old, current := s.start(t, oldProgram), s.start(t, newProgram)
+	for _, running := range []service{old, current} {
+		require.Eventually(t, func() bool { return len(running.lines()) > 0 }, testwait.Limit, 50*time.Millisecond)
+	}
+	ch := fixture.OpenChannel(t, s.url)
+	var want []string
+	for i := range 300 {
+		for _, key := range []string{"busy", "down"} {
+			body := fmt.Sprint(key, " ", i)
+			require.NoError(t, ch.Publish("", "mailer", false, false, amqp.Publishing{Body: []byte(body)}))
+			want = append(want, fmt.Sprintf("mailer: handled %q", body))
+		}
+	}
+	got := func() []string {
+		isNote := func(line string) bool { return strings.HasPrefix(line, "note:") }
+		return slices.DeleteFunc(slices.Concat(old.lines(), current.lines()), isNote)
+	}
+	awaitLines(want, got)
+	require.NoError(t, difference(want, got()))
+	assert.Zero(t, fixture.MessageCount(t, s.url, "mailer.failed"))
+	assert.Contains(t, old.lines(), "note: a deferred message has its key: true")
+	assert.Contains(t, current.lines(), "note: a deferred message has its key: false")
 }
