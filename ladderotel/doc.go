@@ -73,9 +73,9 @@
 // A message that is too old has no duration and no span, because no handler runs for it.
 //
 // ladder.lateness leaves out postponed probes. If a first attempt ends in a RetryAfter, the
-// message's lateness is recorded again later, measured from the new due time. A message that waits
-// in the ladder for a held-back or busy customer key (see ConsumerConfig.Key) also gets a new due
-// time, so that wait is not lateness.
+// message's lateness is recorded again later, measured from the new due time. The wait in the
+// ladder for a busy customer key (see ConsumerConfig.Key) is lateness, unless the message has also
+// waited for a held-back key. Slack is not lateness.
 //
 // # Traces
 //
