@@ -17,9 +17,9 @@ import (
 // channel, and the transient messages of classic queues at a restart.
 //
 // The fake has no holding queues, elections, priorities or heartbeats, and its streams can't be read.
-// It does not compare the arguments of a declaration, route by BCC, or add headers such as x-death.
-// It adds x-delivery-count only under lowDeliveryLimit, and does not enforce that limit. Unlike a
-// quorum queue, it never delivers after a cancel. It has none of RabbitMQ's bugs.
+// It does not compare the arguments of a declaration, or route by BCC. Its x-death has only the
+// latest entry. It adds x-delivery-count only under lowDeliveryLimit, and does not enforce that
+// limit. Unlike a quorum queue, it never delivers after a cancel. It has none of RabbitMQ's bugs.
 var assumptions = []struct{ behaviour, test string }{
 	{"declaring an object or a binding again changes nothing", "TestDeclareIsRepeatable"},
 	{"removing a binding that does not exist changes nothing", "TestOnlyShortLivedQueuesUseTheSharedEntry"},
@@ -34,6 +34,7 @@ var assumptions = []struct{ behaviour, test string }{
 
 	{"topic exchanges route by pattern, also to other exchanges", "TestConformance"},
 	{"a queue dead-letters a message with its key after x-message-ttl", "TestConformance"},
+	{"x-death says when a message left a queue", "TestLateMessageIsLogged"},
 	{"a message that matches no binding goes to the alternate exchange", "TestReplayParked"},
 	{"the messages of one channel are stored in their order", "TestBatchKeepsItsOrder"},
 	{"an unroutable mandatory message is returned before its confirm", "TestPublishReturned"},

@@ -107,6 +107,13 @@ type message struct {
 	exchange, key string
 	header        contentHeader
 	body          string // the message's name in the scenario
+	lastDeath     death  // zero if no queue has dead-lettered the message
+}
+
+// A death is the expiry of a message in a queue.
+type death struct {
+	queue string
+	at    time.Time
 }
 
 // A publish is a message that the broker has read, but not stored yet.
@@ -297,6 +304,7 @@ func (b *broker) expire(q *queue) {
 	for len(q.ready) > 0 && time.Since(q.ready[0].arrived) >= ttl {
 		m := q.ready[0].message
 		q.ready = q.ready[1:]
+		m.lastDeath = death{queue: q.name, at: time.Now()}
 		m.exchange, _ = q.arguments["x-dead-letter-exchange"].(string)
 		for _, target := range b.route(m.exchange, m.key) {
 			b.enqueue(target, m)

@@ -328,7 +328,10 @@ func (ch *channel) deliver(m *queued) {
 	content := m.message
 	content.header.correlationID = strconv.FormatUint(d.number, 10)
 	if m.deliveryCount > 0 && m.queue.arguments["x-delivery-limit"] == int64(lowDeliveryLimit) {
-		content.header.addHeader("x-delivery-count", m.deliveryCount)
+		content.header.addHeader("x-delivery-count", protocol.Encode(protocol.FieldInt64, int64(m.deliveryCount)))
+	}
+	if !m.lastDeath.at.IsZero() {
+		content.header.addDeath(m.lastDeath)
 	}
 	ch.send(protocol.BasicDeliver, ch.consumerTag, d.tag, m.redelivered, m.exchange, m.key)
 	ch.sendContent(content)

@@ -60,11 +60,25 @@ func readContentHeader(d *protocol.Decoder) contentHeader {
 	return h
 }
 
-// addHeader adds an encoded integer header. The message must already have headers.
-func (h *contentHeader) addHeader(name string, value int) {
+// addHeader adds a header whose value is encoded with its type. The message must already have
+// headers.
+func (h *contentHeader) addHeader(name string, value []byte) {
 	rest := protocol.Decoder(h.before[h.headersOffset:])
-	fields := slices.Concat([]byte(rest.LongBytes()), protocol.Encode(name, protocol.FieldInt64, int64(value)))
+	fields := slices.Concat([]byte(rest.LongBytes()), protocol.Encode(name), value)
 	h.before = slices.Concat(h.before[:h.headersOffset], protocol.Encode(protocol.LongString(fields)), []byte(rest))
+}
+
+// addDeath adds the header x-death with one entry.
+func (h *contentHeader) addDeath(d death) {
+	const fieldTimestamp byte = 'T'
+	fields := protocol.Encode(
+		"queue", protocol.FieldString, protocol.LongString(d.queue),
+		"reason", protocol.FieldString, protocol.LongString("expired"),
+		"count", protocol.FieldInt64, int64(1),
+		"time", fieldTimestamp, d.at.Unix(),
+	)
+	entry := protocol.Encode(protocol.FieldTable, protocol.LongString(fields))
+	h.addHeader("x-death", protocol.Encode(protocol.FieldArray, protocol.LongString(entry)))
 }
 
 func (h contentHeader) encode() []byte {
