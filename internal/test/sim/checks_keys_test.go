@@ -57,15 +57,15 @@ func (c *checker) key(consumer *client, key string) *keyState {
 	return c.keys[id]
 }
 
-// keyShare returns how many handlers of a consumer one key may use.
-func (s *scenario) keyShare() int { return max(s.concurrency*9/10, 1) }
+// keyShare returns how many of a consumer's handlers one key may use.
+func keyShare(concurrency int) int { return max(concurrency*9/10, 1) }
 
 func (c *checker) keyPanicked(number uint64) { c.deliveries[number].keyPanic = time.Now() }
 
 func (c *checker) keyCallStarted(consumer *client, d *deliveryState) {
 	k := c.key(consumer, d.key)
 	k.running, d.keyState = k.running+1, k
-	if k.running > c.scenario.keyShare() {
+	if k.running > keyShare(c.scenario.variantOf(consumer).concurrency) {
 		c.history.failf("the key %q runs %d handlers at once in %s", d.key, k.running, consumer.name)
 	}
 	if !d.keyPanic.IsZero() {
@@ -91,7 +91,7 @@ func (c *checker) probeStarted(consumer *client, k *keyState, d *deliveryState) 
 			running += other.running
 		}
 	}
-	if running > max(c.scenario.concurrency/2, 1) {
+	if running > max(c.scenario.variantOf(consumer).concurrency/2, 1) {
 		c.history.failf("with the probe %v, held keys run %d handlers at once", d, running)
 	}
 }

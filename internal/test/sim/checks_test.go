@@ -77,10 +77,14 @@ type expectation struct {
 	// keyPanic is when the key function panicked, or zero. The panic uses the attempt, unless the
 	// consumer returns the message to its queue first.
 	keyPanic time.Time
+	// lacksHandler is set if an outdated Mux may fail the message, because it would return too old.
+	lacksHandler bool
 }
 
 func (e expectation) mayFail() bool {
-	return e.mustFail || (e.unavailable != 0 || !e.keyPanic.IsZero()) && e.attempt == maxAttempts
+	mayUseAttempt := e.unavailable != 0 || !e.keyPanic.IsZero()
+	mayUseLastAttempt := mayUseAttempt && e.attempt == maxAttempts
+	return e.mustFail || e.lacksHandler || mayUseLastAttempt
 }
 
 func newChecker(s *scenario, h *history) *checker {
@@ -104,8 +108,8 @@ func (c *checker) expect(m message) expectation {
 	if original == nil {
 		return expectation{due: c.messages[m.body].due, attempt: 1}
 	}
-	if _, failed := m.header.headers[headerFailed]; failed && original.mayFail() {
-		return expectation{attempt: original.attempt, mustFail: true}
+	if _, failed := m.header.headers[headerFailed]; failed && (original.mayFail() || failedAsTooOld(m)) {
+		return expectation{attempt: original.attempt, mustFail: true, unavailable: original.unavailable}
 	}
 	if n := original.attempt; !original.keyPanic.IsZero() && n < maxAttempts && m.header.headers[ladder.HeaderAttempt] == int64(n+1) {
 		return expectation{due: original.keyPanic.Add(retryDelays[n-1]), attempt: n + 1}
@@ -158,7 +162,8 @@ func (c *checker) enqueued(m *queued) {
 	switch m.queue.name {
 	case workQueue:
 		// At the handler, a backlog would hide that the message was early.
-		if early := time.Until(want.due); early >= precision {
+		// MaxAge cuts a delay short, but the message must then not reach a handler.
+		if early := time.Until(want.due); early >= precision && !c.outlives(m.body, 0) {
 			c.lostOrEarlyf("%s reached its queue %v early for attempt %d", m.body, early, want.attempt)
 		}
 		if !want.mustFail {
@@ -166,17 +171,28 @@ func (c *checker) enqueued(m *queued) {
 		}
 	case failedQueue:
 		state.failed++
-		if !want.mayFail() {
-			c.history.failf("%s reached the failed queue before attempt %d had failed", m.body, want.attempt)
-		}
-		if got := m.header.headers[ladder.HeaderAttempt]; got != int64(want.attempt) {
-			c.history.failf("%s failed in attempt %d, but its header says %v", m.body, want.attempt, got)
-		}
+		c.checkFailure(m.message, want)
+	}
+}
+
+// checkFailure checks a message that has reached the failed queue.
+func (c *checker) checkFailure(m message, want expectation) {
+	got := m.header.headers[ladder.HeaderAttempt]
+	switch {
+	case failedAsTooOld(m):
+	case !want.mayFail():
+		c.history.failf("%s reached the failed queue before attempt %d had failed", m.body, want.attempt)
+	}
+	// Without a further call, checkAttempt has not seen whether Unavailable has used an attempt.
+	usedAttempt := c.scenario.maxAge > 0 && want.unavailable != 0 && got == int64(want.attempt+1)
+	if got != int64(want.attempt) && !usedAttempt {
+		c.history.failf("%s failed in attempt %d, but its header says %v", m.body, want.attempt, got)
 	}
 }
 
 func (c *checker) delivered(d *delivery) {
-	c.deliveries[d.number] = &deliveryState{delivery: d, expectation: c.expect(d.message), key: c.scenario.planned(d.body).key}
+	want := c.expect(d.message)
+	c.deliveries[d.number] = &deliveryState{delivery: d, expectation: want, key: c.scenario.planned(d.body).key}
 }
 
 func (c *checker) acknowledged(d *delivery) {
@@ -235,6 +251,10 @@ func (c *checker) cancelled(ch *channel, q *queue) {
 
 func (c *checker) handlerStarted(consumer *client, got *ladder.Delivery) {
 	d := c.deliveries[deliveryNumber(got.CorrelationId)]
+	if early := time.Until(d.due); early >= precision {
+		c.lostOrEarlyf("%v reached a handler %v early", d, early)
+	}
+	d.lacksHandler = false
 	if c.scenario.hasKeys() {
 		c.keyCallStarted(consumer, d)
 	}
@@ -274,6 +294,14 @@ func (c *checker) handlerEnded(consumer *client, number uint64, r result, wait t
 	}
 }
 
+// foundNoHandler sets the expectation for the copy of a message that an outdated Mux postpones.
+func (c *checker) foundNoHandler(number uint64, delay time.Duration) {
+	d := c.deliveries[number]
+	d.due = time.Now().Add(delay)
+	d.lacksHandler = c.outlives(d.body, delay)
+	c.leftQueue(d)
+}
+
 func (c *checker) checkAttempt(d *deliveryState, got int) {
 	if d.unavailable != 0 && got == d.attempt+1 {
 		if numbers := c.outageAttempts[d.key]; !slices.Contains(numbers, d.unavailable) {
@@ -294,7 +322,7 @@ func (c *checker) checkAttempt(d *deliveryState, got int) {
 
 func (c *checker) checkConcurrency(consumer *client) {
 	s := c.scenario
-	if n := c.running[consumer]; n > s.concurrency {
+	if n := c.running[consumer]; n > s.variantOf(consumer).concurrency {
 		c.history.failf("%s runs %d handlers at once", consumer.name, n)
 	}
 	neighbourTimesOut := s.neighbour && s.has(writesHang) // its start then ends the shared connection
@@ -312,10 +340,18 @@ func (c *checker) checkConcurrency(consumer *client) {
 func (c *checker) checkOrder(d *deliveryState) {
 	// Holding back and keys can send messages to the end of the queue.
 	s := c.scenario
-	ordered := s.singleActive && s.concurrency == 1 && !s.hasKeys() && !s.has(outage, throttling) && !s.has(brokerEvents...)
+	oneAtATime := s.singleActive && s.variantOf(d.consumer).concurrency == 1
+	ordered := oneAtATime && !s.hasKeys() && !s.has(outage, throttling) && !s.has(brokerEvents...)
+	// A message that is too old never starts.
+	c.unstarted = slices.DeleteFunc(c.unstarted, func(other *queued) bool { return c.outlives(other.body, 0) })
 	if ordered && len(c.unstarted) > 0 && c.unstarted[0].position < d.position {
 		c.history.failf("%s was overtaken by %v at a single active consumer", c.unstarted[0].body, d)
 	}
+	c.leftQueue(d)
+}
+
+// leftQueue notes that no later message can overtake a delivery.
+func (c *checker) leftQueue(d *deliveryState) {
 	c.unstarted = slices.DeleteFunc(c.unstarted, func(other *queued) bool { return other == d.queued })
 }
 
@@ -367,7 +403,7 @@ func (c *checker) checkThroughput() {
 	}
 	handlers := s.concurrency
 	if s.hasKeys() {
-		handlers = s.keyShare()
+		handlers = keyShare(s.concurrency)
 	}
 	switch {
 	case !s.singleActive:

@@ -54,7 +54,7 @@ func (s *simulation) publish(p *ladder.Publisher, batch []plannedMessage) {
 	s.broker.update(func() {
 		for i, m := range batch {
 			content := amqp.Publishing{MessageId: s.messageID(m.name), Body: []byte(m.name)}
-			messages[i] = ladder.Message{Destination: workQueue, Delay: m.delay, Publishing: content}
+			messages[i] = ladder.Message{Destination: m.destination(), Delay: m.delay, Publishing: content}
 			s.history.addf("%s is given to the publisher with a delay of %v", m.name, m.delay)
 			s.checker.publishing(m)
 		}
@@ -65,7 +65,11 @@ func (s *simulation) publish(p *ladder.Publisher, batch []plannedMessage) {
 		ctx, cancel = context.WithTimeout(ctx, s.publishDeadline)
 		defer cancel()
 	}
-	errs := send(ctx, p, messages)
+	var options []ladder.PublishOption
+	if s.withSlack > 0 {
+		options = append(options, ladder.WithSlack(s.withSlack))
+	}
+	errs := send(ctx, p, messages, options...)
 	if deadline, ok := ctx.Deadline(); ok && isPast(deadline) {
 		s.failf("a publish has outlasted its deadline by %v", time.Since(deadline))
 	}
@@ -92,9 +96,11 @@ func send(ctx context.Context, p *ladder.Publisher, messages []ladder.Message, o
 }
 
 func (s *simulation) consumerConfig(from *client, passive bool) ladder.ConsumerConfig {
+	v := s.variantOf(from)
 	config := ladder.ConsumerConfig{
 		Connection: s.connect(from), Queue: workQueue, Passive: passive,
-		Concurrency: s.concurrency, Retry: ladder.FixedSteps(retryDelays[:]), ShutdownTimeout: s.shutdownTimeout,
+		Concurrency: v.concurrency, Prefetch: v.prefetch,
+		Retry: ladder.FixedSteps(retryDelays[:]), MaxAge: s.maxAge, ShutdownTimeout: s.shutdownTimeout,
 	}
 	if s.rateInterval > 0 {
 		config.RateLimit = ladder.Rate{Messages: 1, Per: s.rateInterval}
@@ -103,6 +109,9 @@ func (s *simulation) consumerConfig(from *client, passive bool) ladder.ConsumerC
 		config.Destinations = []string{workQueue}
 		config.QueueArguments = map[string]any{"x-queue-type": string(s.queueType), "x-single-active-consumer": s.singleActive}
 	}
+	if s.mux && !passive {
+		config.Destinations = append(config.Destinations, newDestination)
+	}
 	if s.temporary {
 		config.QueueArguments["x-expires"] = time.Hour.Milliseconds()
 	}
@@ -110,7 +119,8 @@ func (s *simulation) consumerConfig(from *client, passive bool) ladder.ConsumerC
 		config.QueueArguments["x-delivery-limit"] = s.deliveryLimit
 	}
 	if s.hasKeys() {
-		config.Key, config.Prefetch, config.HandlerTimeout = s.key, s.prefetch, handlerTimeout
+		config.Key = s.key
+		config.HandlerTimeout = handlerTimeout
 		config.Connection.Observer = holdObserver{simulation: s, consumer: from}
 	}
 	return config
@@ -170,13 +180,17 @@ func (s *simulation) runConsumer(name string, passive bool) (_ *ladder.Consumer,
 	if s.neighbour {
 		s.neighbourStops = append(s.neighbourStops, s.startNeighbour(config.Connection))
 	}
-	c, err := ladder.NewConsumer(s.ladder, config)
+	c, err := ladder.NewConsumer(s.newLadder(s.t, s.variantOf(from).slack), config)
 	require.NoError(s.t, err)
+	handler := s.handler(from)
+	if s.mux {
+		handler = s.muxHandler(from, handler)
+	}
 	ctx, cancel := context.WithCancel(s.t.Context())
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		err := c.Run(ctx, s.handler(from))
+		err := c.Run(ctx, handler)
 		s.broker.update(func() {
 			s.history.addf("%s has stopped with %v", name, err)
 			from.stopEnded = time.Now()
@@ -229,6 +243,28 @@ func (s *simulation) checkStop(name string, err error) {
 	}
 }
 
+// muxHandler puts a handler behind a Mux, and tells the checker what an outdated Mux postpones.
+func (s *simulation) muxHandler(consumer *client, handler ladder.Handler) ladder.Handler {
+	isOutdated := s.rollout && !s.rolloutBegan && consumer.name == replicaName(0)
+	if !isOutdated {
+		return ladder.Mux{workQueue: handler, newDestination: handler}.Handle
+	}
+	s.rolloutBegan = true
+	mux := ladder.Mux{workQueue: handler}
+	return func(ctx context.Context, d *ladder.Delivery) error {
+		err := mux.Handle(ctx, d)
+		if m := s.planned(string(d.Body)); m.hasNewDestination {
+			number := deliveryNumber(d.CorrelationId)
+			delay, _ := ladder.AsRetryAfter(err)
+			s.broker.update(func() {
+				s.history.addf("%s (delivery %d) has no handler in %s, and must wait for %v", m.name, number, consumer.name, delay)
+				s.checker.foundNoHandler(number, delay)
+			})
+		}
+		return err
+	}
+}
+
 func (s *simulation) handler(consumer *client) ladder.Handler {
 	return func(ctx context.Context, d *ladder.Delivery) error {
 		m, number := s.planned(string(d.Body)), deliveryNumber(d.CorrelationId)
@@ -241,7 +277,8 @@ func (s *simulation) handler(consumer *client) ladder.Handler {
 			ctx, cancel = keepOnlyDeadline(ctx)
 			defer cancel()
 		}
-		_ = await.Sleep(ctx, m.handlerTime) // nextResult looks at ctx
+		speed := time.Duration(s.variantOf(consumer).speed)
+		_ = await.Sleep(ctx, m.handlerTime/speed) // nextResult looks at ctx
 		var hang time.Duration
 		s.broker.update(func() { hang = s.troubles[m.key].hang.remaining() })
 		if hang > 0 {

@@ -1,7 +1,6 @@
 package sim_test
 
 import (
-	"fmt"
 	"slices"
 	"sync"
 	"testing"
@@ -31,6 +30,7 @@ type simulation struct {
 	stops  []func() // by replica
 
 	neighbourStops []func()
+	rolloutBegan   bool // the outdated replica has started
 
 	mu                        sync.Mutex // guards the following, with all that they point to
 	broker                    *broker
@@ -45,8 +45,7 @@ type keyTrouble struct{ outage, throttling, hang period }
 
 func newSimulation(t *testing.T, sc *scenario, h *history) *simulation {
 	t.Helper()
-	l, err := ladder.New(ladder.Config{Levels: levels, QueueType: sc.ladderType})
-	require.NoError(t, err)
+	l := sc.newLadder(t, sc.slack)
 	h.began = time.Now()
 	s := &simulation{scenario: sc, t: t, ladder: l, history: h, checker: newChecker(sc, h), usedResults: map[string]int{}}
 	s.troubles = map[string]*keyTrouble{"": {}}
@@ -58,6 +57,13 @@ func newSimulation(t *testing.T, sc *scenario, h *history) *simulation {
 		exchanges: map[string]*exchange{}, queues: map[string]*queue{},
 	}
 	return s
+}
+
+func (s *scenario) newLadder(t *testing.T, slack float64) *ladder.Ladder {
+	t.Helper()
+	l, err := ladder.New(ladder.Config{Levels: levels, QueueType: s.ladderType, Slack: slack})
+	require.NoError(t, err)
+	return l
 }
 
 // simulate runs a scenario, and records it in h. Call it inside a synctest bubble.
@@ -95,7 +101,7 @@ func simulate(t *testing.T, sc *scenario, h *history) *checker {
 }
 
 func (s *simulation) startReplica(i int) (stop func()) {
-	return s.startConsumer(fmt.Sprint("consumer ", i), s.passive)
+	return s.startConsumer(replicaName(i), s.passive)
 }
 
 // interruptStart runs a further consumer for a time that is usually too short for its bindings.

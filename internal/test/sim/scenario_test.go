@@ -32,6 +32,7 @@ var retryDelays = [...]time.Duration{1500 * time.Millisecond, 3 * time.Second, 6
 // A scenario is everything that a seed decides.
 type scenario struct {
 	surroundings
+	features
 
 	version               string
 	confirmDelay          time.Duration
@@ -65,6 +66,8 @@ type plannedMessage struct {
 	results     []result // of the handler's calls; later calls succeed
 	key         string
 	keyPanics   int // the key function panics up to this attempt
+
+	hasNewDestination bool
 }
 
 // A result is how a call of the handler ends.
@@ -136,6 +139,7 @@ func upTo(r *rand.Rand, limit time.Duration) time.Duration {
 func newScenario(seed int) *scenario {
 	s := newPlainScenario(seed)
 	s.addSurroundings(seed)
+	s.addFeatures(seed)
 	return s
 }
 
@@ -328,7 +332,8 @@ func (s *scenario) String() string {
 	fmt.Fprintf(&text, "  consumers: %d, passive %t, concurrency %d, rate interval %v\n", s.replicas, s.passive, s.concurrency, s.rateInterval)
 	fmt.Fprintf(&text, "  handlers:  about %v, failing %t\n", s.handlerTime, s.failingHandlers)
 	fmt.Fprintf(&text, "  publisher: %d messages, %d every %v, delays up to %v\n", len(s.messages), s.batchSize, s.publishGap, s.maxDelay)
-	fmt.Fprintf(&text, "  programs:  %s\n", s.describe())
+	fmt.Fprintf(&text, "  programs:  %s\n", s.surroundings.describe())
+	fmt.Fprintf(&text, "  features:  %s\n", s.features.describe())
 	if s.hasKeys() {
 		fmt.Fprintf(&text, "  keys:      %d, prefetch %d, delivery limit %d, a timeout returns %s\n", len(s.keys), s.prefetch, s.deliveryLimit, s.timeoutResult)
 	}
