@@ -39,7 +39,10 @@ func (s *simulation) startPublisher() <-chan struct{} {
 	go func() {
 		defer close(done)
 		var calls sync.WaitGroup
-		for batch := range slices.Chunk(s.messages, s.batchSize) {
+		if s.backlog > 0 {
+			s.publish(p, s.messages[:s.backlog])
+		}
+		for batch := range slices.Chunk(s.messages[s.backlog:], s.batchSize) {
 			calls.Go(func() { s.publish(p, batch) })
 			time.Sleep(s.publishGap)
 		}

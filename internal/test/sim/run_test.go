@@ -1,6 +1,7 @@
 package sim_test
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"testing"
@@ -61,7 +62,7 @@ func newSimulation(t *testing.T, sc *scenario, h *history) *simulation {
 
 func (s *scenario) newLadder(t *testing.T, slack float64) *ladder.Ladder {
 	t.Helper()
-	l, err := ladder.New(ladder.Config{Levels: levels, QueueType: s.ladderType, Slack: slack})
+	l, err := ladder.New(ladder.Config{Levels: cmp.Or(s.levels, levels), QueueType: s.ladderType, Slack: slack})
 	require.NoError(t, err)
 	return l
 }
@@ -78,6 +79,7 @@ func simulate(t *testing.T, sc *scenario, h *history) *checker {
 		s.stops = append(s.stops, s.startReplica(i))
 	}
 	published := s.startPublisher()
+	lastPublish := time.Now().Add(s.publishingTime())
 	for _, e := range s.events {
 		time.Sleep(e.gap)
 		s.broker.update(func() { s.apply(e) })
@@ -89,6 +91,7 @@ func simulate(t *testing.T, sc *scenario, h *history) *checker {
 			s.interruptStart(e.length)
 		}
 	}
+	time.Sleep(time.Until(lastPublish))
 	s.await(published, "the publisher")
 	for !s.finish() {
 		time.Sleep(pollInterval)
@@ -199,7 +202,7 @@ func (s *simulation) finish() bool {
 	switch backlog := s.broker.backlog(); {
 	case backlog == 0:
 		s.checker.finished()
-	case time.Since(s.checker.lastStart()) > stallLimit || time.Since(s.history.began) > runLimit:
+	case time.Since(s.checker.lastStart()) > stallLimit+s.maxDelay || time.Since(s.history.began) > runLimit:
 		s.history.failf("the consumers do not finish the last %d messages", backlog)
 	default:
 		return false

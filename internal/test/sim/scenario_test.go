@@ -38,6 +38,7 @@ type scenario struct {
 	confirmDelay          time.Duration
 	storeTime             time.Duration
 	ladderType, queueType ladder.QueueType
+	levels                int // 0 means the constant levels
 
 	singleActive, passive, temporary bool
 	replicas, concurrency            int
@@ -53,6 +54,7 @@ type scenario struct {
 	batchSize  int // 1 means PublishDelayed
 	publishGap time.Duration
 	maxDelay   time.Duration
+	backlog    int // the first messages, which are published without a gap
 
 	messages []plannedMessage
 	events   []event
@@ -321,6 +323,11 @@ func (s *scenario) count(kinds ...eventKind) (n int) {
 }
 
 func (s *scenario) has(kinds ...eventKind) bool { return s.count(kinds...) > 0 }
+
+// publishingTime returns how long the publisher takes to begin all its calls.
+func (s *scenario) publishingTime() time.Duration {
+	return s.publishGap * time.Duration((len(s.messages)-s.backlog)/s.batchSize)
+}
 
 // consumerRuns returns how many consumers start in all.
 func (s *scenario) consumerRuns() int { return s.replicas + s.count(stopEvents...) }

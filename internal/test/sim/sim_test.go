@@ -17,6 +17,7 @@ package sim_test
 import (
 	"flag"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -33,15 +34,27 @@ var (
 
 func TestSimulation(t *testing.T) {
 	t.Parallel()
-	first, count := 0, *seeds
+	runSeeds(t, *seeds, newScenario)
+}
+
+// These scenarios take several times as long, so they get an eighth of the seeds.
+func TestSteadyTraffic(t *testing.T) {
+	t.Parallel()
+	runSeeds(t, *seeds/8, newSteadyScenario)
+}
+
+// runSeeds runs the first count seeds, or those that the flags select.
+func runSeeds(t *testing.T, count int, draw func(seed int) *scenario) {
+	t.Helper()
+	first := 0
 	if *onlySeed >= 0 {
 		first, count = *onlySeed, 1
 	}
 	for seed := first; seed < first+count; seed++ {
-		if *onlyKeys && !newScenario(seed).hasKeys() {
+		if *onlyKeys && !draw(seed).hasKeys() {
 			continue
 		}
-		runSeed(t, seed, newScenario)
+		runSeed(t, seed, draw)
 	}
 }
 
@@ -79,7 +92,8 @@ func report(t *testing.T, seed int, s *scenario, h *history) {
 		return
 	}
 	t.Logf("seed %d:\n%v", seed, s)
-	t.Logf("to repeat it: go test ./internal/test/sim -run TestSimulation -count 100 -failfast -seed %d", seed)
+	test, _, _ := strings.Cut(t.Name(), "/")
+	t.Logf("to repeat it: go test ./internal/test/sim -run %s -count 100 -failfast -seed %d", test, seed)
 	if *fullHistory || len(h.failures) == 0 {
 		t.Logf("history:\n%v", h)
 	} else {
@@ -89,7 +103,9 @@ func report(t *testing.T, seed int, s *scenario, h *history) {
 
 func TestSeedDecidesTheScenario(t *testing.T) {
 	t.Parallel()
-	first := newScenario(1)
-	assert.Equal(t, first, newScenario(1))
-	assert.NotEqual(t, first, newScenario(2))
+	for _, draw := range []func(int) *scenario{newScenario, newSteadyScenario} {
+		first := draw(1)
+		assert.Equal(t, first, draw(1))
+		assert.NotEqual(t, first, draw(2))
+	}
 }
