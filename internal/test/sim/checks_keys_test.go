@@ -24,6 +24,7 @@ type keyState struct {
 	waits                      []keyWait
 
 	heldSince     time.Time      // zero without a hold
+	releasedAt    time.Time      // the end of the latest hold
 	probe         *deliveryState // the running one, or nil
 	probeInterval time.Duration
 }
@@ -149,6 +150,7 @@ func (c *checker) holdEnded(consumer *client, e ladder.HoldBackEvent) {
 		c.history.failf("%s released the key %q without a reason", consumer.name, e.Key)
 	}
 	k.heldSince = time.Time{}
+	k.releasedAt = time.Now()
 }
 
 func (c *checker) consumerStopped(consumer *client) {

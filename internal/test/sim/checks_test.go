@@ -43,6 +43,7 @@ type checker struct {
 	lastEnd        time.Time           // of a handler
 	outageAttempts map[string][]uint64 // by key, the numbers of deliveries whose Unavailable used an attempt
 	keys           map[consumerKey]*keyState
+	calls          map[callID][]call // those that have ended
 }
 
 // A messageState describes a message with all its copies.
@@ -64,6 +65,7 @@ type deliveryState struct {
 	key           string
 	keyState      *keyState // at the consumer that has handled it, or nil
 	requeuedAt    time.Time
+	call          call // zero unless it has reached the handler
 }
 
 // An expectation says what may happen to a stored message next.
@@ -79,6 +81,7 @@ type expectation struct {
 	keyPanic time.Time
 	// lacksHandler is set if an outdated Mux may fail the message, because it would return too old.
 	lacksHandler bool
+	wait         wait
 }
 
 func (e expectation) mayFail() bool {
@@ -91,6 +94,7 @@ func newChecker(s *scenario, h *history) *checker {
 	return &checker{
 		scenario: s, history: h, messages: map[string]*messageState{}, deliveries: map[uint64]*deliveryState{},
 		running: map[*client]int{}, outageAttempts: map[string][]uint64{}, keys: map[consumerKey]*keyState{},
+		calls: map[callID][]call{},
 	}
 }
 
@@ -145,6 +149,9 @@ func (c *checker) storing(p publish, silence time.Duration) {
 	if m := c.messages[p.body]; m != nil && (silence >= silenceLimit || stopIsOverdue) {
 		m.mayRepeat = true
 	}
+	if original := c.original(p.message); original != nil {
+		c.copied(original, p.message)
+	}
 }
 
 func (c *checker) confirmed(m message) {
@@ -192,6 +199,9 @@ func (c *checker) checkFailure(m message, want expectation) {
 
 func (c *checker) delivered(d *delivery) {
 	want := c.expect(d.message)
+	if want.wait.began.IsZero() {
+		want.wait.began = d.arrived
+	}
 	c.deliveries[d.number] = &deliveryState{delivery: d, expectation: want, key: c.scenario.planned(d.body).key}
 }
 
@@ -254,6 +264,7 @@ func (c *checker) handlerStarted(consumer *client, got *ladder.Delivery) {
 	if early := time.Until(d.due); early >= precision {
 		c.lostOrEarlyf("%v reached a handler %v early", d, early)
 	}
+	d.call = c.newCall(consumer, d, got)
 	d.lacksHandler = false
 	if c.scenario.hasKeys() {
 		c.keyCallStarted(consumer, d)
@@ -272,6 +283,8 @@ func (c *checker) handlerEnded(consumer *client, number uint64, r result, wait t
 	d := c.deliveries[number]
 	c.running[consumer]--
 	c.lastEnd = time.Now()
+	c.callEnded(d)
+	c.delayedAgain(d)
 	switch r {
 	case resultSuccess:
 		d.succeeded = true
@@ -299,6 +312,7 @@ func (c *checker) foundNoHandler(number uint64, delay time.Duration) {
 	d := c.deliveries[number]
 	d.due = time.Now().Add(delay)
 	d.lacksHandler = c.outlives(d.body, delay)
+	c.delayedAgain(d)
 	c.leftQueue(d)
 }
 

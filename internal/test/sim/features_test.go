@@ -85,6 +85,16 @@ func (s *scenario) variantOf(consumer *client) variant {
 	return variant{concurrency: s.concurrency, prefetch: s.prefetch, speed: 1, slack: s.slack}
 }
 
+// slackDiffers reports whether a replica has another Config.Slack than the others.
+func (f features) slackDiffers() bool {
+	for _, v := range f.variants {
+		if v.slack != f.slack {
+			return true
+		}
+	}
+	return false
+}
+
 func (m plannedMessage) destination() string {
 	if m.hasNewDestination {
 		return newDestination

@@ -105,6 +105,8 @@ func (s *simulation) consumerConfig(from *client, passive bool) ladder.ConsumerC
 		Concurrency: v.concurrency, Prefetch: v.prefetch,
 		Retry: ladder.FixedSteps(retryDelays[:]), MaxAge: s.maxAge, ShutdownTimeout: s.shutdownTimeout,
 	}
+	observer := latenessObserver{simulation: s, consumer: from}
+	config.Connection.Observer = observer
 	if s.rateInterval > 0 {
 		config.RateLimit = ladder.Rate{Messages: 1, Per: s.rateInterval}
 	}
@@ -124,7 +126,7 @@ func (s *simulation) consumerConfig(from *client, passive bool) ladder.ConsumerC
 	if s.hasKeys() {
 		config.Key = s.key
 		config.HandlerTimeout = handlerTimeout
-		config.Connection.Observer = holdObserver{simulation: s, consumer: from}
+		config.Connection.Observer = holdObserver{observer}
 	}
 	return config
 }
@@ -142,12 +144,21 @@ func (s *simulation) key(d *ladder.Delivery) string {
 	return m.key
 }
 
-// A holdObserver tells the checker about the holds of a consumer with keys.
-type holdObserver struct {
+// A latenessObserver tells the checker what a consumer reports about its calls.
+type latenessObserver struct {
 	ladder.NopObserver
 	*simulation
 	consumer *client
 }
+
+func (o latenessObserver) Handled(_ context.Context, e ladder.HandleEvent) {
+	if e.Queue == workQueue {
+		o.broker.update(func() { o.checker.checkLateness(o.consumer, e) })
+	}
+}
+
+// A holdObserver also tells the checker about the holds of a consumer with keys.
+type holdObserver struct{ latenessObserver }
 
 func (o holdObserver) KeyHoldBegan(e ladder.HoldBackEvent) {
 	o.broker.update(func() {
