@@ -26,3 +26,38 @@ func failedAsTooOld(m message) bool {
 	reason, _ := m.header.headers[ladder.HeaderFailureReason].(string)
 	return strings.Contains(reason, ladder.ErrTooOld.Error())
 }
+
+// checkTooOld checks a message that has reached the failed queue as too old.
+func (c *checker) checkTooOld(d *deliveryState) {
+	s, name := c.scenario, d.body
+	m := c.messages[name]
+	age := time.Since(m.firstArrived)
+	switch {
+	case !c.outlives(name, 0):
+		c.history.failf("%s failed as too old only %v after it was due", name, time.Since(m.due))
+	case !s.brokerIsPunctual():
+	case age < s.maxAge-timingTolerance:
+		c.history.failf("%s failed as too old only %v after its delay with slack had ended", name, age)
+	case m.wasCalled, s.has(outage, throttling, pause), s.has(keyEvents...):
+	case isDeferred(d.message) && s.overloaded:
+		// A known fault: the gate plans time for deferred messages that will return too old. So
+		// the last messages of an overload can wait until MaxAge, although the handlers are free.
+	case c.busySince(m.firstArrived) < age/4:
+		c.history.failf("%s became too old, although the handlers were mostly idle", name)
+	}
+}
+
+// busySince adds up for how long calls have used a handler or the rate limit since a time.
+func (c *checker) busySince(since time.Time) (busy time.Duration) {
+	s := c.scenario
+	rateGap := s.rateInterval * time.Duration(s.replicas)
+	for _, d := range c.deliveries {
+		if d.call.started.IsZero() {
+			continue
+		}
+		length := max(s.planned(d.body).handlerTime, rateGap)
+		overlap := min(length, d.call.started.Add(length).Sub(since))
+		busy += max(overlap, 0)
+	}
+	return busy
+}

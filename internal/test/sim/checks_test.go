@@ -48,13 +48,15 @@ type checker struct {
 
 // A messageState describes a message with all its copies.
 type messageState struct {
-	due         time.Time
-	stored      bool
-	confirmed   bool
-	safeToRetry bool // as the publisher has reported
-	mayRepeat   bool // the confirm of a copy has missed silenceLimit, or a stop has given up on it
-	handled     int
-	failed      int // arrivals in the failed queue
+	due          time.Time
+	firstArrived time.Time // in the work queue
+	wasCalled    bool      // a handler or an outdated Mux has got it
+	stored       bool
+	confirmed    bool
+	safeToRetry  bool // as the publisher has reported
+	mayRepeat    bool // the confirm of a copy has missed silenceLimit, or a stop has given up on it
+	handled      int
+	failed       int // arrivals in the failed queue
 }
 
 type deliveryState struct {
@@ -173,6 +175,9 @@ func (c *checker) enqueued(m *queued) {
 		if early := time.Until(want.due); early >= precision && !c.outlives(m.body, 0) {
 			c.lostOrEarlyf("%s reached its queue %v early for attempt %d", m.body, early, want.attempt)
 		}
+		if state.firstArrived.IsZero() {
+			state.firstArrived = time.Now()
+		}
 		if !want.mustFail {
 			c.unstarted = append(c.unstarted, m)
 		}
@@ -187,6 +192,7 @@ func (c *checker) checkFailure(m message, want expectation) {
 	got := m.header.headers[ladder.HeaderAttempt]
 	switch {
 	case failedAsTooOld(m):
+		c.checkTooOld(c.original(m))
 	case !want.mayFail():
 		c.history.failf("%s reached the failed queue before attempt %d had failed", m.body, want.attempt)
 	}
@@ -266,6 +272,7 @@ func (c *checker) handlerStarted(consumer *client, got *ladder.Delivery) {
 	}
 	d.call = c.newCall(consumer, d, got)
 	d.lacksHandler = false
+	c.messages[d.body].wasCalled = true
 	if c.scenario.hasKeys() {
 		c.keyCallStarted(consumer, d)
 	}
@@ -312,6 +319,7 @@ func (c *checker) foundNoHandler(number uint64, delay time.Duration) {
 	d := c.deliveries[number]
 	d.due = time.Now().Add(delay)
 	d.lacksHandler = c.outlives(d.body, delay)
+	c.messages[d.body].wasCalled = true
 	c.delayedAgain(d)
 	c.leftQueue(d)
 }
