@@ -79,6 +79,7 @@ func (c *checker) keyCallStarted(consumer *client, d *deliveryState) {
 		c.probeStarted(consumer, k, d)
 	}
 	c.checkIdleTime(d)
+	c.checkHealthyWait(d)
 }
 
 func (c *checker) probeStarted(consumer *client, k *keyState, d *deliveryState) {

@@ -44,6 +44,8 @@ type checker struct {
 	outageAttempts map[string][]uint64 // by key, the numbers of deliveries whose Unavailable used an attempt
 	keys           map[consumerKey]*keyState
 	calls          map[callID][]call // those that have ended
+	lastEvent      time.Time         // when it began
+	firstRecovery  time.Time         // when the first outage of a key ends
 }
 
 // A messageState describes a message with all its copies.
@@ -193,6 +195,7 @@ func (c *checker) checkFailure(m message, want expectation) {
 	switch {
 	case failedAsTooOld(m):
 		c.checkTooOld(c.original(m))
+		c.checkHealthyWait(c.original(m))
 	case !want.mayFail():
 		c.history.failf("%s reached the failed queue before attempt %d had failed", m.body, want.attempt)
 	}

@@ -119,6 +119,7 @@ func (s *simulation) interruptStart(after time.Duration) {
 // apply begins an event. It needs the lock.
 func (s *simulation) apply(e event) {
 	s.history.addf(eventPrefix+"%v", e)
+	s.checker.eventBegan(e)
 	switch b := s.broker; e.kind {
 	case outage:
 		s.outage.extend(e.length)
