@@ -2,16 +2,18 @@
 // testing/synctest. A seed decides the configuration, the messages and the faults.
 //
 //	go test ./internal/test/sim                         # the default seeds
-//	go test ./internal/test/sim -seeds 3000             # seeds 0 to 2999
+//	go test ./internal/test/sim -seeds 3000             # seeds 0 to 2999, and 375 long scenarios
 //	go test ./internal/test/sim -seeds 3000 -keys       # only those whose messages have keys
 //	go test ./internal/test/sim -v -seed 17 -history    # one seed, with all its steps
 //
 // A seed does not decide the order of goroutines or the library's jitter, so it can take several
 // runs to repeat a failure.
 //
-// scenario_test.go and surroundings_test.go draw a scenario, run_test.go runs it, and checks_test.go
-// has the invariants. checks_keys_test.go adds those for keys. assumptions_test.go lists what the
-// fake broker assumes about RabbitMQ, and what it leaves out.
+// scenario_test.go, surroundings_test.go and features_test.go draw a short scenario, and
+// traffic_test.go draws a long one with steady traffic. run_test.go runs both kinds, and
+// checks_test.go has the invariants. The other files named checks_ add those for keys, stops,
+// lateness, age and fairness. assumptions_test.go lists what the fake broker assumes about
+// RabbitMQ, and what it leaves out.
 package sim_test
 
 import (
