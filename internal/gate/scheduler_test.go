@@ -333,8 +333,17 @@ func TestBacklogStaysInTheQueueIfAllKeysAreDown(t *testing.T) {
 func TestBurstBeyondTheLimitOfDeferralsIsLate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newModel(10, 20, func(string) (time.Duration, error) { return time.Second, nil })
-		m.send(30_000, 1)
+		m := newModel(10, 20, func(key string) (time.Duration, error) {
+			if key == "down" {
+				return time.Millisecond, errDown
+			}
+			return time.Second, nil
+		})
+		for range 300 { // some customer is always down
+			m.enqueue("down")
+			m.send(100, 1)
+		}
+		m.after(50*time.Second, func() { assert.True(t, m.replicas[0].gate.HoldsBack("down")) })
 		m.run(time.Minute)
 		assert.InDelta(t, 10_000+60*250, m.deferrals, 100, "the limit is reached")
 		assert.False(t, m.replicas[0].gate.CausedDelay(m.began))
