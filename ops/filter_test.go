@@ -154,3 +154,12 @@ func TestFilterUsesTheLastFailure(t *testing.T) {
 		}
 	}
 }
+
+func TestFilterFindsTheKeyOfAFailedMessageWithoutAFailure(t *testing.T) {
+	t.Parallel()
+	d := new(ladder.Delivery)
+	d.Headers = amqp.Table{ladder.HeaderFailureKey: "acme"}
+	assert.True(t, ops.Filter{Key: new("acme")}.Failed(d))
+	assert.True(t, ops.Filter{Text: "acme"}.Failed(d))
+	assert.False(t, ops.Filter{Key: new("globex")}.Failed(d))
+}
