@@ -52,10 +52,10 @@ func (m *latenessTrial) deferFor(delay time.Duration) {
 	time.Sleep(delay)
 }
 
-// deferWhileHeld is like deferFor, but the key is held back when the deferral begins.
-func (m *latenessTrial) deferWhileHeld(delay time.Duration) {
+// deferWhileHeld defers the message for a minute, during which its held-back key recovers.
+func (m *latenessTrial) deferWhileHeld() {
 	m.deliver("acme", nil, UnavailableFor(errors.New("down"), time.Second))
-	m.deferFor(delay)
+	m.deferFor(time.Minute)
 	m.deliver("acme", nil, nil)
 	require.False(m.t, m.worker.gate.HoldsBack("acme"))
 }
@@ -114,19 +114,19 @@ func TestLatenessAfterDeferrals(t *testing.T) {
 		want  time.Duration
 	}{
 		"held back": {func(m *latenessTrial) {
-			m.deferWhileHeld(time.Minute)
+			m.deferWhileHeld()
 		}, 0},
 		"busy, and then held back": {func(m *latenessTrial) {
 			m.deferFor(time.Minute)
-			m.deferWhileHeld(time.Minute)
+			m.deferWhileHeld()
 		}, 0},
 		"held back, and then busy at a replica that knows of no outage": {func(m *latenessTrial) {
-			m.deferWhileHeld(time.Minute)
+			m.deferWhileHeld()
 			m.deferFor(time.Minute)
 			m.deferFor(time.Minute)
 		}, 0},
 		"held back, moved to the back, and busy": {func(m *latenessTrial) {
-			m.deferWhileHeld(time.Minute)
+			m.deferWhileHeld()
 			m.moveToBack()
 			m.deferFor(time.Minute)
 		}, 0},

@@ -13,9 +13,10 @@ import (
 // No header says by how much slack has lengthened a delay, so this file estimates that from a
 // received message.
 
-// usedSlack returns by how much slack has lengthened a message's last delay, up to a second too
-// little. The result is 0 if rounding to the unit explains it. The estimate depends only on the
-// message, so it is the same at a redelivery, and never includes a wait in the consumer's queue.
+// usedSlack estimates by how much slack has lengthened a message's last delay. The result is 0 if
+// rounding to the unit explains the difference. It can be a second too low, and too high if the
+// broker was late. The estimate depends only on the message, so it is the same at a redelivery, and
+// never includes a wait in the consumer's queue.
 func (l *Ladder) usedSlack(d *Delivery, raw *amqp.Delivery) time.Duration {
 	if d.NotBefore.IsZero() || wasDeferred(d) { // a deferral has no slack
 		return 0

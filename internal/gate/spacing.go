@@ -53,7 +53,8 @@ func (g *Gate) longestProbeGap(outage time.Duration) time.Duration {
 
 // longestSpreadAfterGap returns how long after the next probe a key's deferred messages may return.
 // The key can recover early in a gap, and the gap then uses up half of a new message's MaxAge. The
-// spread uses another quarter, which leaves the last quarter for the wait in the queue.
+// spread uses another quarter, which leaves the last quarter for the wait in the queue. Without
+// a gap or without MaxAge, only the usual limit applies.
 func (g *Gate) longestSpreadAfterGap(b *breaker) time.Duration {
 	if b.spaced && g.config.MaxAge > 0 {
 		return g.config.MaxAge / 4

@@ -1,7 +1,6 @@
 package gate
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -181,17 +180,15 @@ func TestProbesOfAWholeQueueAreNotSpaced(t *testing.T) {
 
 func TestLimitsOfTheGapBetweenProbes(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct{ outage, maxAge, horizon, want time.Duration }{
+	for name, c := range map[string]struct{ outage, maxAge, want time.Duration }{
 		"a quarter of the outage": {outage: time.Minute, want: 15 * time.Second},
 		"four minutes":            {outage: 20 * time.Minute, want: 4 * time.Minute},
 		"half of MaxAge":          {outage: 20 * time.Minute, maxAge: 3 * time.Minute, want: 90 * time.Second},
 		"a long MaxAge":           {outage: 20 * time.Minute, maxAge: time.Hour, want: 4 * time.Minute},
-		"a short horizon":         {outage: 20 * time.Minute, horizon: 15 * time.Second, want: 4 * time.Minute},
 		"the usual interval":      {outage: 4 * time.Second, want: unspaced},
 	} {
 		testSpacing(t, time.Hour, func(s *spacingTest) {
 			s.gate.config.MaxAge = c.maxAge
-			s.gate.config.Horizon = cmp.Or(c.horizon, time.Hour)
 			s.holdBack(1, c.outage/2)
 			// A key without messages would be released.
 			s.gate.update(func(now time.Time) { s.gate.keys.byName["down"].deferredAt = now })

@@ -42,13 +42,13 @@ func (c *checker) checkTooOld(d *deliveryState) {
 	case isDeferred(d.message) && s.overloaded:
 		// A known fault: the gate plans time for deferred messages that will return too old. So
 		// the last messages of an overload can wait until MaxAge, although the handlers are free.
-	case c.busySince(m.firstArrived) < age/4:
+	case c.workSince(m.firstArrived) < age/4:
 		c.history.failf("%s became too old, although the handlers were mostly idle", name)
 	}
 }
 
-// busySince adds up for how long calls have used a handler or the rate limit since a time.
-func (c *checker) busySince(since time.Time) (busy time.Duration) {
+// workSince adds up for how long calls have used a handler or the rate limit since a time.
+func (c *checker) workSince(since time.Time) (busy time.Duration) {
 	s := c.scenario
 	rateGap := s.rateInterval * time.Duration(s.replicas)
 	for _, d := range c.deliveries {

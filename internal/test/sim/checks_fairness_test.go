@@ -31,7 +31,7 @@ func (s *scenario) isHealthy(key string) bool {
 }
 
 func (c *checker) eventBegan(e event) {
-	c.lastEvent = time.Now()
+	c.lastEventAt = time.Now()
 	if e.kind == keyOutage && c.firstRecovery.IsZero() {
 		c.firstRecovery = time.Now().Add(e.length)
 	}
@@ -47,7 +47,7 @@ func (c *checker) checkHealthyWait(d *deliveryState) {
 	if s.rateInterval > 0 && s.has(keyOutage) {
 		// Only the wait between the early probes and the recovery counts. After the recovery, the
 		// backlog of the dead keys is traffic above the limit.
-		from = latest(from, c.lastEvent.Add(settlingTime))
+		from = latest(from, c.lastEventAt.Add(settlingTime))
 		until = earliest(until, c.firstRecovery)
 	}
 	if until.Sub(from) > briefWait {

@@ -44,7 +44,7 @@ type checker struct {
 	outageAttempts map[string][]uint64 // by key, the numbers of deliveries whose Unavailable used an attempt
 	keys           map[consumerKey]*keyState
 	calls          map[callID][]call // those that have ended
-	lastEvent      time.Time         // when it began
+	lastEventAt    time.Time         // when the latest event began
 	firstRecovery  time.Time         // when the first outage of a key ends
 }
 

@@ -38,7 +38,7 @@ type scenario struct {
 	confirmDelay          time.Duration
 	storeTime             time.Duration
 	ladderType, queueType ladder.QueueType
-	levels                int // 0 means the constant levels
+	levels                int // 0 means the default
 
 	singleActive, passive, temporary bool
 	replicas, concurrency            int
