@@ -1,6 +1,7 @@
 package sim_test
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -38,13 +39,22 @@ func (c *checker) checkTooOld(d *deliveryState) {
 	case !s.brokerIsPunctual():
 	case age < s.maxAge-timingTolerance:
 		c.history.failf("%s failed as too old only %v after its delay with slack had ended", name, age)
-	case m.wasCalled, s.has(outage, throttling, pause), s.has(keyEvents...):
+	case m.wasCalled, s.has(outage, throttling, pause), s.mayWaitForKeyEvent(d.key):
 	case isDeferred(d.message) && s.overloaded:
 		// A known fault: the gate plans time for deferred messages that will return too old. So
 		// the last messages of an overload can wait until MaxAge, although the handlers are free.
 	case c.workSince(m.firstArrived) < age/4:
 		c.history.failf("%s became too old, although the handlers were mostly idle", name)
 	}
+}
+
+// mayWaitForKeyEvent reports whether the trouble of any key can delay this key. Another key's
+// trouble does so only if its calls hang, or if its probes use the rate limit.
+func (s *scenario) mayWaitForKeyEvent(key string) bool {
+	return slices.ContainsFunc(s.events, func(e event) bool {
+		delaysOthers := e.kind == keyHang || s.rateInterval > 0
+		return slices.Contains(keyEvents, e.kind) && (e.key == key || delaysOthers)
+	})
 }
 
 // workSince adds up for how long calls have used a handler or the rate limit since a time.
