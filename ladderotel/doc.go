@@ -75,7 +75,8 @@
 // ladder.lateness leaves out postponed probes. If a first attempt ends in a RetryAfter, the
 // message's lateness is recorded again later, measured from the new due time. The wait in the
 // ladder for a busy customer key (see ConsumerConfig.Key) is lateness, unless the message has also
-// waited for a held-back key. Slack is not lateness.
+// waited for a held-back key. Slack is not lateness. The span attribute of the same name is
+// Delivery.Lateness, which includes slack and leaves out deferrals.
 //
 // # Traces
 //
