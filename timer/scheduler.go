@@ -37,10 +37,6 @@ FROM (SELECT NULL::timestamptz, NULL::timestamptz) AS missing (span_from, span_f
 ) AS r`
 )
 
-// beginSQL starts a transaction that the server aborts if the relay freezes or is cut off.
-// Otherwise the transaction's locks would keep other relays from running the schedules.
-const beginSQL = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '10s'`
-
 // claimRunsSQL advances schedules and inserts their runs into the outbox. The arguments are the
 // slices of dueSchedules. The statement returns only keys, because sending large bodies to a frozen
 // relay would block the server, and the idle timeout of beginSQL would never fire.
