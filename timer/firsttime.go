@@ -20,12 +20,16 @@ SELECT pg_current_xact_id()::text`
 
 	// firstTimeSQL records the message only if the current transaction id is $3, the result of
 	// transactionIDSQL. If the caller has no transaction, the two statements get different ids.
+	//
+	// Without the table's key, nothing conflicts, and each duplicate would count as new. So the
+	// statement offers the record twice. If both copies are inserted, the subquery fails, which
+	// undoes them. Naming the key in ON CONFLICT would need the privilege SELECT.
 	firstTimeSQL = `
-WITH first AS (
-    INSERT INTO ladder.handled (queue, message_id) SELECT $1::text, $2::text WHERE pg_current_xact_id()::text = $3::text
-    ON CONFLICT DO NOTHING RETURNING true
+WITH inserted AS (
+    INSERT INTO ladder.handled (queue, message_id) SELECT $1::text, $2::text FROM (VALUES (1), (2)) AS twice
+    WHERE pg_current_xact_id()::text = $3::text ON CONFLICT DO NOTHING RETURNING true
 )
-SELECT EXISTS (SELECT FROM first), pg_current_xact_id()::text = $3::text`
+SELECT (SELECT true FROM inserted) IS NOT NULL, pg_current_xact_id()::text = $3::text`
 )
 
 // FirstTime records a message as handled, and reports whether the record is new. Call FirstTime in
@@ -44,6 +48,9 @@ SELECT EXISTS (SELECT FROM first), pg_current_xact_id()::text = $3::text`
 // The record includes the queue's name, because several queues can get the same message. If you
 // rename a queue, keep passing the old name, or the new queue repeats the effects of the old one.
 // Relays delete the record after 30 days. Without a running [Relay], the records stay forever.
+//
+// While a dump is restored, the table of records lacks its primary key. FirstTime then fails with
+// an error of [ladder.Unavailable]. Return it from the handler, so that the messages wait.
 func (t *Timers) FirstTime(ctx context.Context, tx DB, queue, id string) (bool, error) {
 	if id == "" {
 		return false, fmt.Errorf("%w: a message in queue %q has no MessageId: pass FirstTime an id from its body, joined with its destination, such as \"order.paid:17\"", ladder.ErrInvalidMessage, queue)
@@ -60,10 +67,15 @@ func (p postgres) MarkHandled(ctx context.Context, tx DB, queue, id string) (boo
 		return false, err
 	}
 	var first, same bool
-	if err := p.queryRow(ctx, tx, firstTimeSQL, queue, id, transaction).Scan(&first, &same); err != nil {
+	err := p.queryRow(ctx, tx, firstTimeSQL, queue, id, transaction).Scan(&first, &same)
+	const moreThanOneRow = "21000"
+	switch {
+	case sqlState(err) == moreThanOneRow:
+		return false, ladder.Unavailable(fmt.Errorf("ladder: table %s has no primary key, so FirstTime can't recognize duplicates: "+
+			"if no restore of the database is running, repair the table as docs/backups.md describes", p.inSchema("ladder.handled")))
+	case err != nil:
 		return false, err
-	}
-	if !same {
+	case !same:
 		return false, ErrNoTransaction
 	}
 	return first, nil

@@ -93,6 +93,44 @@ func TestFirstTimeSaysWhyItCannotRecord(t *testing.T) {
 	require.ErrorContains(t, err, "call Migrate")
 }
 
+// A restore adds the key last. A duplicate in the table would make that step fail.
+func TestFirstTimeIsUnavailableWhileTheKeyIsMissing(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.run(`ALTER TABLE ladder.handled DROP CONSTRAINT handled_pkey`)
+	tx := s.openTx()
+	first, err := s.timers.FirstTime(t.Context(), tx, "mailer", "1")
+	require.False(t, first)
+	require.ErrorContains(t, err, s.inSchema(`table "ladder".handled has no primary key`))
+	_, isUnavailable := ladder.AsUnavailable(err)
+	require.True(t, isUnavailable, "a long restore must fail no message")
+	require.Error(t, tx.Commit(t.Context()), "a handler that ignores the error must commit nothing")
+	require.Zero(t, s.count("handled"))
+
+	s.run(`CREATE UNIQUE INDEX ON ladder.handled (message_id, queue)`) // as good as the primary key
+	for _, want := range []bool{true, false} {
+		first, err := s.firstTimeIn(pgx.ReadWrite)
+		require.NoError(t, err)
+		require.Equal(t, want, first)
+	}
+}
+
+// The record's second copy conflicts with the first, which the statement's snapshot does not show.
+func TestFirstTimeWorksAtEachIsolationLevel(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	for _, level := range []pgx.TxIsoLevel{pgx.ReadCommitted, pgx.RepeatableRead, pgx.Serializable} {
+		for _, want := range []bool{true, false} {
+			require.NoError(t, pgx.BeginTxFunc(t.Context(), s.pool, pgx.TxOptions{IsoLevel: level}, func(tx pgx.Tx) error {
+				first, err := s.timers.FirstTime(t.Context(), tx, "mailer", string(level))
+				require.Equal(t, want, first, level)
+				return err
+			}))
+		}
+	}
+	require.Equal(t, 3, s.count("handled"))
+}
+
 // firstTimeIn calls FirstTime in a new transaction, always for the same message.
 func (s *site) firstTimeIn(mode pgx.TxAccessMode) (first bool, err error) {
 	err = pgx.BeginTxFunc(s.Context(), s.pool, pgx.TxOptions{AccessMode: mode}, func(tx pgx.Tx) (err error) {
