@@ -92,7 +92,8 @@ func (r Recurring) NextRuns(after time.Time, n int) ([]time.Time, error) {
 // schedules that are declared in code, use [Timers.SyncSchedules].
 //
 // In a transaction, even a call that changes nothing locks the schedule, and so delays its runs
-// until the commit. If a transaction makes several calls, sort them by key to avoid deadlocks.
+// until the commit. If a transaction makes several calls, sort them by key to avoid deadlocks. If
+// it also calls [Timers.RunNow] for the schedule, make that call last.
 //
 // An invalid schedule is not stored. The error then wraps [ErrInvalidSchedule], or one of the
 // errors of [Timers.Schedule].
@@ -288,6 +289,9 @@ SELECT EXISTS (SELECT FROM found)`
 // RunNow adds an immediate run, even to a paused schedule, and reports whether the schedule exists.
 // The regular runs stay as they are. The [Span] of the added run is empty, so that no period is
 // covered twice. Two calls within the same second may result in only one run.
+//
+// Two transactions can deadlock if both call RunNow and change the same schedule, but in opposite
+// orders. So call RunNow after [Timers.Repeat], [Timers.PauseRepeat] and all other changes.
 func (t *Timers) RunNow(ctx context.Context, db DB, destination, key string) (found bool, err error) {
 	if err := checkScheduleName(destination, key); err != nil {
 		return false, err
