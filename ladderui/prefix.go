@@ -120,7 +120,7 @@ func (h *handler) previewPrefix(ctx context.Context, page *prefixPage) (err erro
 		return err
 	}
 	for _, e := range entries { // choose the timer due last, which is least likely to be sent before the POST
-		if isMovable(e) && e.Due.After(page.Sentinel.Due) {
+		if isMovable(e) && !isSuspended(e) && e.Due.After(page.Sentinel.Due) {
 			page.Sentinel = e
 		}
 	}

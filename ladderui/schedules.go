@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/ops"
 	"github.com/rabbitladder/ladder/timer"
 )
@@ -18,7 +19,8 @@ var errNoSchedule = errors.New("nothing was done: this schedule does not exist a
 
 type schedulePage struct {
 	listing
-	Schedules []listedSchedule
+	Schedules           []listedSchedule
+	InvalidDestinations []string // the list leaves out their schedules
 }
 
 type listedSchedule struct {
@@ -44,7 +46,8 @@ func (h *handler) showSchedules(r *request) (any, error) {
 }
 
 func (h *handler) listSchedules(ctx context.Context, page *schedulePage) (err error) {
-	if page.Destinations, err = h.Timers.Destinations(ctx, h.Database); err != nil {
+	page.Destinations, page.InvalidDestinations, err = inside.Of(h.Timers).Destinations(ctx, h.Timers, h.Database)
+	if err != nil {
 		return err
 	}
 	// Timers.Destinations succeeds even if the table of schedules is missing or the database user

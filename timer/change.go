@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"strconv"
 	"time"
 
@@ -178,13 +177,13 @@ dropped AS (DELETE FROM ladder.outbox WHERE ` + lockOutboxPrefixSQL(isDeletableS
 
 	// moveAllSQL adds $3 to the due times, unless the longest resulting delay would exceed $4. The
 	// statement also selects that delay. $3, $4 and the delay are in microseconds. No timer moves
-	// to before the year 2000.
+	// to before the year 2000, and one that is suspended by an infinite due time stays so.
 	moveAllSQL = `
 WITH longest AS (
-    SELECT (extract(epoch FROM max(due) - clock_timestamp()) * 1e6)::bigint + $3::bigint AS delay FROM ` + lockPrefixSQL + `
+    SELECT ` + microsUntilSQL("max(due)") + ` + $3::bigint AS delay FROM ` + lockPrefixSQL + ` WHERE due <> 'infinity'
 ), moved AS (
-    UPDATE ladder.timers SET due = greatest(due + $3::bigint * interval '1 microsecond', '2000-01-01Z')
-    WHERE (SELECT delay FROM longest) <= $4::bigint AND ` + hasPrefixSQL + ` RETURNING true
+    UPDATE ladder.timers SET due = greatest(` + clampSQL("due") + ` + $3::bigint * interval '1 microsecond', '2000-01-01Z')
+    WHERE (SELECT delay FROM longest) <= $4::bigint AND due <> 'infinity' AND ` + hasPrefixSQL + ` RETURNING true
 )
 SELECT (SELECT count(*) FROM moved), coalesce(delay, 0) FROM longest`
 
@@ -226,8 +225,7 @@ func (t *Timers) MoveAll(ctx context.Context, db DB, destination, prefix string,
 	horizon := t.config.Horizon.Microseconds()
 	c, longest, err := t.store.MovePrefix(ctx, db, destination, prefix, ceilMicros(by), horizon)
 	if longest > horizon {
-		delay := time.Duration(min(longest, math.MaxInt64/int64(time.Microsecond))) * time.Microsecond
-		return Changes{}, &ladder.DelayTooLongError{Delay: delay, Horizon: t.config.Horizon}
+		return Changes{}, &ladder.DelayTooLongError{Delay: fromMicros(longest), Horizon: t.config.Horizon}
 	}
 	return c, err
 }

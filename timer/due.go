@@ -98,10 +98,11 @@ func (f Filter) nameCondition(args *queryArgs) string {
 // conditions returns the filter as SQL conditions for ladder.timers and for ladder.outbox.
 func (f Filter) conditions(args *queryArgs) (timers, outbox string) {
 	both := f.nameCondition(args)
-	if !f.Since.IsZero() {
+	// A period that reaches a bound of clampSQL includes the timers that are listed at that bound.
+	if f.Since.After(earliestTime) {
 		both += " AND due >= " + args.addTime(f.Since)
 	}
-	if !f.Until.IsZero() {
+	if !f.Until.IsZero() && !f.Until.After(latestTime) {
 		both += " AND due < " + args.addTime(f.Until)
 	}
 	if f.Unsendable {
@@ -111,18 +112,17 @@ func (f Filter) conditions(args *queryArgs) (timers, outbox string) {
 }
 
 // listDueFormat selects a page of ListDue. The format's arguments are the conditions for the two
-// tables, the limit, and the optional content columns. The query clamps due times, because
-// PostgreSQL can store times that Go cannot parse.
-const listDueFormat = `
-SELECT coalesce(json_agg(page ORDER BY due, destination, key, message_id), '[]')::text FROM (
-    SELECT destination, key, message_id, least(greatest(due, '0001-01-03Z'), '9999-12-29Z') AS due,
+// tables, the limit, and the optional content columns.
+var listDueFormat = `
+SELECT coalesce(json_agg(page ORDER BY stored_due, destination, key, message_id), '[]')::text FROM (
+    SELECT destination, key, message_id, due AS stored_due, ` + jsonTimeSQL("due") + ` AS due,
         attempts, error, unsendable, backing_off, octet_length(body) AS size%[4]s FROM (
         (SELECT ` + timerColumnsSQL + `, 0 AS attempts, NULL AS error, false AS unsendable, false AS backing_off FROM ladder.timers
         WHERE %[1]s ORDER BY due, destination, key, message_id LIMIT %[3]s)
         UNION ALL
         (SELECT ` + timerColumnsSQL + `, attempts, error, ` + isUnsendableSQL + `, ` + isBackingOffSQL + ` FROM ladder.outbox
         WHERE %[2]s ORDER BY due, destination, key, message_id LIMIT %[3]s)
-    ) AS listed ORDER BY due, destination, key, message_id LIMIT %[3]s
+    ) AS listed ORDER BY stored_due, destination, key, message_id LIMIT %[3]s
 ) AS page`
 
 // textHeadersSQL converts all header values to strings. A row that was edited by hand can have
@@ -134,9 +134,11 @@ const textHeadersSQL = `CASE WHEN jsonb_typeof(headers) = 'object' THEN (SELECT 
 // A timer that is moved between two calls can be on both pages, or on neither.
 func (t *Timers) ListDue(ctx context.Context, db DB, filter Filter, options DueOptions) ([]DueEntry, error) {
 	after := options.After
-	switch err := errors.Join(filter.check(), checkKey(after.Destination), checkKey(after.Key), checkKey(after.MessageID)); {
+	switch err := errors.Join(filter.check(), checkKey(after.Key), checkKey(after.MessageID)); {
 	case err != nil:
 		return nil, err
+	case !isText(after.Destination): // it can be longer than a key, and invalid if it was stored by SQL
+		return nil, fmt.Errorf("%w: the destination %.300q in After: must be %s", ErrInvalidKey, after.Destination, textRule)
 	case options.Limit < 0:
 		return nil, fmt.Errorf("%w: Limit %d: must be positive", ladder.ErrInvalidConfig, options.Limit)
 	case options.BodyBytes < 0:
@@ -150,19 +152,39 @@ func (p postgres) DuePage(ctx context.Context, db DB, filter Filter, options Due
 	var args queryArgs
 	var later, content string
 	timers, outbox := filter.conditions(&args)
-	if e := options.After; !e.Due.IsZero() {
-		due := args.addTime(e.Due)
-		destination := args.add(e.Destination, "text")
-		key := args.add(e.Key, "text")
-		id := args.add(e.MessageID, "text")
-		later = fmt.Sprintf(` AND due >= %[1]s AND (due > %[1]s OR (destination, key, message_id::text COLLATE "C") > (%s, %s, %s))`,
-			due, destination, key, id)
+	if !options.After.Due.IsZero() {
+		later = " AND " + followsSQL(options.After, &args)
 	}
 	if options.BodyBytes > 0 {
 		content = `, content_type, ` + textHeadersSQL + `, encode(substr(body, 1, least(` + args.add(options.BodyBytes, "bigint") + `, octet_length(body))::int), 'base64') AS body`
 	}
 	statement := fmt.Sprintf(listDueFormat, timers+later, outbox+later, args.add(options.Limit, "bigint"), content)
 	return scanJSON[[]DueEntry](p.queryRow(ctx, db, statement, args...))
+}
+
+// followsSQL returns the condition that a timer comes after e in the order of ListDue.
+func followsSQL(e DueEntry, args *queryArgs) string {
+	destination := args.add(e.Destination, "text")
+	key := args.add(e.Key, "text")
+	id := args.add(e.MessageID, "text")
+	name := `(` + destination + `, ` + key + `, ` + id + `)`
+	var due string
+	switch {
+	case e.Due.Equal(earliestTime):
+		due = storedDueSQL(name, args.addTime(e.Due), "-infinity")
+	case e.Due.Equal(latestTime):
+		due = storedDueSQL(name, args.addTime(e.Due), "infinity")
+	default:
+		due = args.addTime(e.Due)
+	}
+	return fmt.Sprintf(`due >= %[1]s AND (due > %[1]s OR (destination, key, message_id::text COLLATE "C") > %[2]s)`, due, name)
+}
+
+// storedDueSQL returns the real due time of the named timer, which was listed with a clamped one.
+// The result is ifGone if the timer has been deleted or moved since.
+func storedDueSQL(name, listed, ifGone string) string {
+	isTimer := `(destination, key, message_id::text) = ` + name + ` AND ` + clampSQL("due") + ` = ` + listed
+	return `coalesce((SELECT due FROM ladder.timers WHERE ` + isTimer + `), (SELECT due FROM ladder.outbox WHERE ` + isTimer + `), '` + ifGone + `')`
 }
 
 // countDueFormat counts timers by period. Its format arguments are the conditions for the two

@@ -15,14 +15,17 @@ const (
 	// gives the rows of a group the same time. A renewal covers many claims, so it varies that by group.
 	leaseSQL = `(SELECT clock_timestamp() + interval '30 s')`
 
-	renewInterval  = 5 * time.Second
-	renewLeasesSQL = `UPDATE ladder.outbox SET retry_at = ` + leaseSQL + ` - (due - date_trunc('second', due)) FROM ` + joinRowKeysSQL + ` AND isfinite(retry_at)`
+	renewInterval = 5 * time.Second
 
 	// renewSlowClaimSQL follows a claim in its transaction. PostgreSQL commits only when it has sent
 	// all rows, so on a slow line the leases could otherwise be over by then.
 	renewSlowClaimSQL = `UPDATE ladder.outbox SET retry_at = ` + leaseSQL + `
 WHERE (SELECT clock_timestamp() > now() + interval '1 s') AND retry_at >= now() + interval '30 s' AND xmin = pg_current_xact_id_if_assigned()::xid`
 )
+
+var renewLeasesSQL = `
+UPDATE ladder.outbox SET retry_at = ` + leaseSQL + ` - (` + clampSQL("due") + ` - date_trunc('second', ` + clampSQL("due") + `))
+FROM ` + joinRowKeysSQL + ` AND isfinite(retry_at)`
 
 // keepLeased makes renewLeases cover the rows until stopRenewing is called.
 func (d *dispatcher) keepLeased(rows *rowKeys) (stopRenewing func()) {

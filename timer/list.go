@@ -38,9 +38,11 @@ const defaultLimit = 100
 
 // An Entry is a timer in a list.
 type Entry struct {
-	Key       string    `json:"key"`
-	MessageID string    `json:"message_id"`
-	Due       time.Time `json:"due"`
+	Key       string `json:"key"`
+	MessageID string `json:"message_id"`
+	// Due is the due time. A time that was set by SQL, such as 'infinity', is clamped to the years 1
+	// to 9999.
+	Due time.Time `json:"due"`
 	// Attempts counts the attempts to send the timer. It is 0 while the timer waits.
 	Attempts int `json:"attempts"`
 	// Error is the error of the last failed attempt. The relay tries again, and waits longer each
@@ -62,9 +64,9 @@ type Entry struct {
 // WITH TIES keeps rows with the same key on one page, such as a waiting timer and an older timer
 // that is being sent. Each table has its own limit, because PostgreSQL would otherwise read all
 // timers of the destination.
-const listFormat = `
+var listFormat = `
 SELECT coalesce(json_agg(page), '[]')::text FROM (
-    SELECT key, message_id, due, attempts, error, unsendable, backing_off FROM (
+    SELECT key, message_id, ` + jsonTimeSQL("due") + ` AS due, attempts, error, unsendable, backing_off FROM (
         (SELECT key, message_id, due, 0 AS attempts, NULL AS error, false AS unsendable, false AS backing_off FROM ladder.timers
         WHERE destination = $1::text AND key > $2::text AND key >= $3::text%[1]s
         ORDER BY key FETCH FIRST ($4::bigint) ROWS WITH TIES)
@@ -260,9 +262,27 @@ SELECT coalesce(json_agg(destination), '[]')::text FROM (SELECT destination FROM
 	nextDestinationFormat = `(SELECT min(t.destination) FROM ladder.%s AS t WHERE t.destination > found.destination)`
 )
 
-// Destinations returns the destinations that have timers or schedules, sorted, up to a thousand.
+// Destinations returns the destinations that have timers or schedules, sorted, up to a thousand. It
+// leaves out an invalid destination that was stored by SQL, which the other methods would refuse.
+// [Timers.ListDue] and [Timers.Forecast] show its timers and schedules.
 func (t *Timers) Destinations(ctx context.Context, db DB) ([]string, error) {
-	return t.store.UsedDestinations(ctx, db)
+	valid, _, err := internals{}.Destinations(ctx, t, db)
+	return valid, err
+}
+
+// Destinations is like [Timers.Destinations], but also returns the invalid destinations, so that a
+// list can say what it leaves out.
+func (internals) Destinations(ctx context.Context, t *Timers, db DB) (valid, invalid []string, err error) {
+	all, err := t.store.UsedDestinations(ctx, db)
+	valid = all[:0]
+	for _, destination := range all {
+		if checkDestination(destination) == nil {
+			valid = append(valid, destination)
+		} else {
+			invalid = append(invalid, destination)
+		}
+	}
+	return valid, invalid, err
 }
 
 func (p postgres) UsedDestinations(ctx context.Context, db DB) ([]string, error) {

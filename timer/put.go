@@ -92,7 +92,7 @@ WITH parsed AS MATERIALIZED (
     DELETE FROM ladder.outbox AS o USING locked AS l WHERE EXISTS (SELECT FROM locked)
     AND o.destination = ANY (ARRAY[l.destination]) AND o.key = l.key AND o.message_id = l.message_id RETURNING ordinality, attempts
 )
-SELECT json_agg(json_build_object('Key', key, 'MessageID', message_id, 'Due', due, 'Kept', message_id <> id,
+SELECT json_agg(json_build_object('Key', key, 'MessageID', message_id, 'Due', ` + jsonTimeSQL("due") + `, 'Kept', message_id <> id,
     'Replaced', NOT if_absent AND coalesce(attempts <= 1, replaced)) ORDER BY ordinality)::text
 FROM results FULL JOIN (SELECT ordinality, max(attempts) AS attempts FROM dropped GROUP BY ordinality) AS d USING (ordinality)`
 

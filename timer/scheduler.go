@@ -20,17 +20,17 @@ type scheduler struct {
 
 // Statements that find due schedules. $1 is scheduler.unparsable. $2 lists the destinations to skip
 // because they have too many messages in flight.
-const (
+var (
 	fromActiveSchedulesSQL = ` FROM ladder.recurring WHERE NOT paused AND isfinite(next) AND zone || ' ' || cron <> ALL ($1::text[])`
 
 	nextRunSQL = `
-SELECT (SELECT (extract(epoch FROM next - clock_timestamp()) * 1e6)::bigint` + fromActiveSchedulesSQL + ` ORDER BY next LIMIT 1)`
+SELECT (SELECT ` + microsUntilSQL("next") + fromActiveSchedulesSQL + ` ORDER BY next LIMIT 1)`
 
 	// If the table is older than spansVersion, it lacks span_from and span_for. These names then
 	// resolve to the NULL columns of the subquery "missing", so one statement works with all
 	// versions. PostgreSQL resolves the names again after Migrate, even in a prepared statement.
 	dueSchedulesSQL = `
-SELECT destination, key, cron, zone, (extract(epoch FROM skip_late) * 1e6)::bigint, ` + spanStartSQL + `, next, now()
+SELECT destination, key, cron, zone, (extract(epoch FROM skip_late) * 1e6)::bigint, ` + clampSQL(spanStartSQL) + `, ` + clampSQL("next") + `, now()
 FROM (SELECT NULL::timestamptz, NULL::timestamptz) AS missing (span_from, span_for), LATERAL (
     SELECT destination, key, cron, zone, skip_late, next, span_from, span_for` + fromActiveSchedulesSQL + `
     AND next <= now() AND destination <> ALL ($2::text[]) ORDER BY next LIMIT 500 FOR UPDATE SKIP LOCKED
@@ -51,7 +51,7 @@ INSERT INTO ladder.outbox (` + timerColumnsSQL + `, retry_at)
 SELECT destination, run, due, gen_random_uuid(), content_type, headers, body, ` + leaseSQL + `
 FROM advanced WHERE due < next RETURNING destination, key, message_id::text`
 
-const claimedRunsSQL = `SELECT ` + messageColumnsSQL + ` FROM ladder.outbox, ` + joinRowKeysSQL
+var claimedRunsSQL = `SELECT ` + messageColumnsSQL + ` FROM ladder.outbox, ` + joinRowKeysSQL
 
 // dueSchedules holds schedules and their runs as parallel slices. If SkipLate has left a schedule
 // with no run to send, its due and next times are equal.
@@ -88,7 +88,7 @@ func (s *scheduler) untilNextRun(ctx context.Context) (wait time.Duration, err e
 	if s.hasAccess = err == nil; micros == nil {
 		return pollInterval, err
 	}
-	return time.Duration(*micros) * time.Microsecond, err
+	return fromMicros(*micros), err
 }
 
 // claim advances a batch of due schedules and adds their runs to the outbox, in one transaction. If

@@ -234,14 +234,11 @@ func endSearch(ctx context.Context, tx pgx.Tx) {
 // ListOptions.Contains, the due time, the last error, the table, the other conditions, the limit,
 // and the condition on the destination.
 //
-// The limit applies before the sort, so that a common text ends the scan early. Due times are
-// clamped as in listDueFormat.
-const searchFormat = `
+// The limit applies before the sort, so that a common text ends the scan early.
+var searchFormat = `
 SELECT coalesce(json_agg(found ORDER BY destination, key), '[]')::text FROM (
     SELECT destination, key, %[1]s AS key_matches, %[3]s::text AS last_error,
-        CASE WHEN isfinite(%[2]s) THEN
-            (extract(epoch FROM least(greatest(%[2]s, '0001-01-03Z'), '9999-12-29Z')) * 1e6)::bigint
-        END AS due_micros
+        CASE WHEN isfinite(%[2]s) THEN ` + unixMicrosSQL("%[2]s") + ` END AS due_micros
     FROM ladder.%[4]s WHERE %[7]s AND (%[1]s OR %[5]s) LIMIT %[6]d
 ) AS found`
 

@@ -35,7 +35,7 @@ func lockOutboxPrefixSQL(condition string) string {
 // transactions would become one, which relays could split anywhere.
 var resendSQL = `
 WITH resent AS (
-    UPDATE ladder.outbox SET retry_at = least(due, clock_timestamp()), ` + resetAttemptsSQL + `
+    UPDATE ladder.outbox SET retry_at = least(` + clampSQL("due") + `, clock_timestamp()), ` + resetAttemptsSQL + `
     WHERE ` + lockOutboxPrefixSQL(`(`+isUnsendableSQL+` OR `+isBackingOffSQL+`)`) + ` RETURNING true
 )
 SELECT count(*) FROM resent`

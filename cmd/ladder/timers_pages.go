@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"slices"
 	"strconv"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -126,14 +128,20 @@ func (l pagedList[E, Row]) nextPage(ctx context.Context, timers *timer.Timers, d
 	return page, nil
 }
 
-// timerDestinations returns the destinations that have timers or schedules.
+// timerDestinations returns the destinations that have timers or schedules, and tells the user
+// which ones it leaves out.
 func timerDestinations(ctx context.Context, flags *ladderFlags, stdio streams) (destinations []string, err error) {
+	var invalid []string
 	err = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
-		destinations, err = timers.Destinations(ctx, db)
+		destinations, invalid, err = inside.Of(timers).Destinations(ctx, timers, db)
 		return err
 	})
-	if len(destinations) >= maxDestinations {
-		printProse(stdio.err, fmt.Sprintf("This list covers only the first %d destinations, up to %q. Name a later one to list it.", len(destinations), destinations[len(destinations)-1]))
+	if len(invalid) > 0 {
+		printProse(stdio.err, fmt.Sprintf("This list leaves out the timers and schedules with an invalid destination, such as %.300q. "+
+			"Relays can't send them, so correct or delete them by SQL.", invalid[0]))
+	}
+	if all := slices.Concat(destinations, invalid); len(all) >= maxDestinations {
+		printProse(stdio.err, fmt.Sprintf("This list covers only the first %d destinations, up to %q. Name a later one to list it.", len(all), slices.Max(all)))
 	}
 	return destinations, err
 }
