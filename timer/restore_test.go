@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
@@ -89,6 +90,34 @@ func TestGuideErasesOneCustomer(t *testing.T) {
 		require.Equal(t, rowsOfEach, mentioning("ladder."+table, kept), table)
 	}
 	require.Equal(t, "0", mentioning(statistics, erased))
+}
+
+// This is the reason for the advice under "Failover" in docs/reference/database.md.
+func TestRunAfterARestoreHasAHandledDueTimeAndALongerSpan(t *testing.T) {
+	t.Parallel()
+	s := newClockSite(t, "2030-01-01 12:00Z")
+	s.repeat(timer.Recurring{Key: "ann", Cron: "@daily"})
+	s.run(`CREATE TABLE ladder.backup AS TABLE ladder.recurring`)
+	broker := brokertest.VHost(t)
+	inbox := newMailbox(t, broker)
+	publisher := newPublisher(t, broker)
+	stop := s.relay(publisher, timer.RelayConfig{})
+	s.pass("2030-01-02 00:00Z")
+	stop()
+
+	s.run(`DELETE FROM ladder.recurring; INSERT INTO ladder.recurring TABLE ladder.backup`)
+	const twoRunsLater = "2030-01-04 12:00Z"
+	s.setClock(twoRunsLater)
+	s.relay(publisher, timer.RelayConfig{})
+	s.pass(twoRunsLater)
+
+	// spans counts each MessageId once, so the two runs have different ones.
+	require.ElementsMatch(t, []string{"ann 01-02 00:00 UTC to 01-03 00:00", "ann 01-02 00:00 UTC to 01-05 00:00"}, s.spans(inbox))
+	for _, a := range inbox.all() {
+		if due, isRun := timer.DueTime(&a.Delivery); isRun {
+			require.Equal(t, "2030-01-02T00:00:00Z", due.Format(time.RFC3339))
+		}
+	}
 }
 
 // statementsOfBackupGuide returns the SQL in a section of docs/backups.md, as one script.
