@@ -93,7 +93,7 @@ func (r Recurring) NextRuns(after time.Time, n int) ([]time.Time, error) {
 //
 // In a transaction, even a call that changes nothing locks the schedule, and so delays its runs
 // until the commit. If a transaction makes several calls, sort them by key to avoid deadlocks. If
-// it also calls [Timers.RunNow] for the schedule, make that call last.
+// it also calls [Timers.RunNow], make the calls in the same order in all transactions.
 //
 // An invalid schedule is not stored. The error then wraps [ErrInvalidSchedule], or one of the
 // errors of [Timers.Schedule].
@@ -290,8 +290,9 @@ SELECT EXISTS (SELECT FROM found)`
 // The regular runs stay as they are. The [Span] of the added run is empty, so that no period is
 // covered twice. Two calls within the same second may result in only one run.
 //
-// Two transactions can deadlock if both call RunNow and change the same schedule, but in opposite
-// orders. So call RunNow after [Timers.Repeat], [Timers.PauseRepeat] and all other changes.
+// In a transaction, RunNow holds a lock of its own until the commit. So two transactions can
+// deadlock if both run and change a schedule, or run several schedules, but in opposite orders.
+// Make such calls in the same order in all transactions.
 func (t *Timers) RunNow(ctx context.Context, db DB, destination, key string) (found bool, err error) {
 	if err := checkScheduleName(destination, key); err != nil {
 		return false, err
