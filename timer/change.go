@@ -177,7 +177,7 @@ dropped AS (DELETE FROM ladder.outbox WHERE ` + lockOutboxPrefixSQL(isDeletableS
 
 	// moveAllSQL adds $3 to the due times, unless the longest resulting delay would exceed $4. The
 	// statement also selects that delay. $3, $4 and the delay are in microseconds. No timer moves
-	// to before the year 2000, and one that is suspended by an infinite due time stays so.
+	// to before the year 2000. A timer that is due at 'infinity' does not move.
 	moveAllSQL = `
 WITH longest AS (
     SELECT ` + microsUntilSQL("max(due)") + ` + $3::bigint AS delay FROM ` + lockPrefixSQL + ` WHERE due <> 'infinity'
@@ -213,7 +213,8 @@ func (p postgres) DeletePrefix(ctx context.Context, db DB, destination, prefix s
 
 // MoveAll shifts the due time of all timers whose keys begin with prefix. A negative duration moves
 // them earlier. The prefix works as in [Timers.CancelAll]. Unsendable timers stay as they are, and
-// count as TooLate.
+// count as TooLate. A timer whose due time was set to 'infinity' by SQL stays too, and is not
+// counted.
 //
 // If any timer's new delay would exceed Config.Horizon, no timer moves, and the error wraps
 // [ladder.ErrDelayTooLong]. After an error from the database, the timers may have moved, and a

@@ -16,8 +16,8 @@ var (
 	latestTime   = time.Date(9999, time.December, 29, 0, 0, 0, 0, time.UTC)
 )
 
-// clampSQL returns an expression for a time between earliestTime and latestTime. Unlike with least
-// and greatest, NULL stays NULL.
+// clampSQL returns an expression for a time between earliestTime and latestTime. It keeps NULL,
+// which least and greatest would replace.
 func clampSQL(at string) string {
 	earliest := `'` + earliestTime.Format(time.RFC3339) + `'`
 	latest := `'` + latestTime.Format(time.RFC3339) + `'`

@@ -168,23 +168,22 @@ func followsSQL(e DueEntry, args *queryArgs) string {
 	key := args.add(e.Key, "text")
 	id := args.add(e.MessageID, "text")
 	name := `(` + destination + `, ` + key + `, ` + id + `)`
-	var due string
+	due := args.addTime(e.Due)
 	switch {
 	case e.Due.Equal(earliestTime):
-		due = storedDueSQL(name, args.addTime(e.Due), "-infinity")
+		due = storedDueSQL(name, due, `'-infinity'`)
 	case e.Due.Equal(latestTime):
-		due = storedDueSQL(name, args.addTime(e.Due), "infinity")
-	default:
-		due = args.addTime(e.Due)
+		due = storedDueSQL(name, due, due)
 	}
 	return fmt.Sprintf(`due >= %[1]s AND (due > %[1]s OR (destination, key, message_id::text COLLATE "C") > %[2]s)`, due, name)
 }
 
 // storedDueSQL returns the real due time of the named timer, which was listed with a clamped one.
-// The result is ifGone if the timer has been deleted or moved since.
-func storedDueSQL(name, listed, ifGone string) string {
+// If the timer has been deleted or moved since, the result is the earliest time that it can have
+// had. The next page can then repeat timers, but skips none.
+func storedDueSQL(name, listed, earliest string) string {
 	isTimer := `(destination, key, message_id::text) = ` + name + ` AND ` + clampSQL("due") + ` = ` + listed
-	return `coalesce((SELECT due FROM ladder.timers WHERE ` + isTimer + `), (SELECT due FROM ladder.outbox WHERE ` + isTimer + `), '` + ifGone + `')`
+	return `coalesce((SELECT due FROM ladder.timers WHERE ` + isTimer + `), (SELECT due FROM ladder.outbox WHERE ` + isTimer + `), ` + earliest + `)`
 }
 
 // countDueFormat counts timers by period. Its format arguments are the conditions for the two

@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rabbitladder/ladder/internal/inside"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/timer"
 )
@@ -26,15 +28,14 @@ var (
 
 var invalidDestinations = []string{"", "order.*", "#", "exchange.#.", "exchange.#.amq.topic~a.*", strings.Repeat("long", 100)}
 
-// sessions has the parameters of pgx's URL that change how times reach the program. Until 1893,
-// Berlin's offset had seconds.
+// sessions has the parameters of pgx's URL that change how times reach the program. Until 1972,
+// Monrovia's offset had seconds.
 var sessions = map[string][]string{
 	"binary": {"timezone=UTC"},
-	"text":   {"timezone=Europe/Berlin", "default_query_exec_mode=exec"},
+	"text":   {"timezone=Africa/Monrovia", "default_query_exec_mode=exec"},
 }
 
-// The tables take these rows, with the key and the time as the first two arguments. Each body is
-// the table's name.
+// These are the rows for insert. Each body is the table's name.
 const (
 	timerRow    = `INSERT INTO ladder.timers VALUES ('%[3]s', '%[1]s', '%[2]s', gen_random_uuid(), '', '{}', 'timers')`
 	outboxRow   = `INSERT INTO ladder.outbox VALUES ('%[3]s', '%[1]s', '%[2]s', gen_random_uuid(), '', '{}', 'outbox', now())`
@@ -75,6 +76,8 @@ func TestRowsEditedByHandHoldUpNoOthers(t *testing.T) {
 			for key, row := range map[string]string{"timer": timerRow, "outbox": outboxRow, "retry": retryRow, "schedule": scheduleRow} {
 				s.insert(row, "mail", key, at)
 			}
+			s.insert(scheduleRow, "mail", "span", "2021-06-01T07:00Z")
+			s.run(`UPDATE ladder.recurring SET span_for = next, span_from = '` + at + `' WHERE key = 'span'`)
 			s.requireListsWork()
 			inbox := s.requireHealthyRowsAreSent()
 			s.requireListsWork()
@@ -95,6 +98,9 @@ func TestRowsEditedByHandHoldUpNoOthers(t *testing.T) {
 			}
 		}
 		s.requireListsWork()
+		_, invalid, err := inside.Of(s.timers).Destinations(t.Context(), s.timers, s.pool)
+		require.NoError(t, err)
+		require.ElementsMatch(t, invalidDestinations, invalid)
 		s.requireHealthyRowsAreSent()
 		want := 3 * len(invalidDestinations)
 		require.Eventually(t, func() bool { return s.count(`outbox WHERE retry_at = '-infinity'`) == want }, testwait.Limit, 10*time.Millisecond)
@@ -103,16 +109,21 @@ func TestRowsEditedByHandHoldUpNoOthers(t *testing.T) {
 }
 
 // requireHealthyRowsAreSent starts a relay, and waits for a message from each of its four loops.
-// No healthy row lies in the future, where it would hide a far one from the relay.
+// The punctual rows come last, because they would hide a far time from the relay.
 func (s clockSite) requireHealthyRowsAreSent() *mailbox {
 	s.Helper()
-	s.run(`INSERT INTO ladder.timers VALUES
-			('mail', 'punctual', now(), gen_random_uuid(), '', '{}', 'punctual'),
-			('mail', 'overdue', now() - interval '1 h', gen_random_uuid(), '', '{}', 'overdue');
-		INSERT INTO ladder.outbox VALUES ('mail', 'retried', now(), gen_random_uuid(), '', '{}', 'retried', now());
+	s.run(`INSERT INTO ladder.timers VALUES ('mail', 'overdue', now() - interval '1 h', gen_random_uuid(), '', '{}', 'overdue');
+		INSERT INTO ladder.outbox VALUES ('mail', 'retried', now(), gen_random_uuid(), '', '{}', 'retried', now())`)
+	logged := make(brokertest.Log, 1000)
+	inbox := s.start(timer.RelayConfig{Logger: slog.New(slog.NewTextHandler(logged, nil))})
+	inbox.waitForBodies(s, "overdue", "retried")
+
+	s.run(`INSERT INTO ladder.timers VALUES ('mail', 'punctual', now(), gen_random_uuid(), '', '{}', 'punctual');
 		INSERT INTO ladder.recurring VALUES ('mail', 'healthy', '@daily', 'UTC', '0', false, now(), '', '{}', 'run')`)
-	inbox := s.start(timer.RelayConfig{Logger: slog.New(slog.DiscardHandler)})
-	inbox.waitForBodies(s, "punctual", "overdue", "retried", "run")
+	inbox.waitForBodies(s, "punctual", "run")
+	for len(logged) > 0 {
+		require.NotContains(s, <-logged, "relay: failed")
+	}
 	return inbox
 }
 
@@ -198,6 +209,20 @@ func TestListsShowEachOddTimeOnce(t *testing.T) {
 	}
 }
 
+func TestListDueSkipsNoTimerWithAnOddTimeIfItsCursorIsGone(t *testing.T) {
+	t.Parallel()
+	for _, at := range oddTimes {
+		s := newSite(t)
+		s.insert(timerRow, "mail", "first", at)
+		s.insert(timerRow, "mail", "second", at)
+		first := s.allDue(timer.Filter{}, 1)[0]
+		s.cancel("mail", first.Key)
+		page, err := s.timers.ListDue(t.Context(), s.pool, timer.Filter{}, timer.DueOptions{After: first})
+		require.NoError(t, err)
+		require.Len(t, page, 1, at)
+	}
+}
+
 func TestOddTimesEndNoLeaseOfOthers(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -212,7 +237,8 @@ func TestOddTimesEndNoLeaseOfOthers(t *testing.T) {
 	require.Equal(t, len(oddTimes), s.count(`outbox WHERE retry_at > now() + interval '20 s'`))
 }
 
-func TestOutboxMessagesWithAncientTimesAreSent(t *testing.T) {
+// The ids of timers without a delay make a claim look for their group.
+func TestGroupedTimersWithAncientTimesAreSent(t *testing.T) {
 	t.Parallel()
 	s := newClockSite(t, "2021-06-01T08:00Z", "timezone=America/Los_Angeles")
 	for _, at := range ancientTimes {

@@ -154,11 +154,10 @@ func (f *Forecast) countRuns(groups []*scheduleGroup, now, until time.Time, spli
 }
 
 // upcomingFormat selects the schedules that run next. The format's arguments are the condition on
-// destination and key, the condition on the next run, and the limit. The query clamps the column
-// "next" to times that Go can decode from JSON.
-const upcomingFormat = `
+// destination and key, the condition on the next run, and the limit.
+var upcomingFormat = `
 SELECT (SELECT count(*) FROM ladder.recurring WHERE %[1]s), coalesce(json_agg(active), '[]')::text, clock_timestamp() FROM (
-    SELECT destination, key, cron, zone, least(greatest(next, '1970-01-01Z'), '9000-01-01Z') AS next
+    SELECT destination, key, cron, zone, ` + jsonNextSQL + ` AS next
     FROM ladder.recurring AS r WHERE %[1]s AND NOT paused AND isfinite(next)%[2]s ORDER BY r.next, destination, key LIMIT %[3]s
 ) AS active`
 

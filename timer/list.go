@@ -191,12 +191,14 @@ type ScheduleEntry struct {
 // that they fill the page and stop the index scan early.
 const stoppedSQL = ` AND (paused OR next < clock_timestamp() - interval '1 minute' OR NOT starts_with(key, $3::text))`
 
-// schedulesFormat selects a page of Schedules, and handles the prefix as listFormat does. The query
-// clamps the column "next" to times that Go can decode from JSON.
-const schedulesFormat = `
+// jsonNextSQL is the column "next" as JSON. Its limit leaves room for the runs that follow.
+var jsonNextSQL = jsonTimeSQL(`least(next, '9000-01-01Z')`)
+
+// schedulesFormat selects a page of Schedules, and handles the prefix as listFormat does.
+var schedulesFormat = `
 SELECT coalesce(json_agg(page), '[]')::text, clock_timestamp() FROM (
     SELECT key, cron, zone, (extract(epoch FROM skip_late) * 1e6)::bigint * 1000 AS skip_late_ns, paused,
-        ARRAY[least(greatest(next, '1970-01-01Z'), '9000-01-01Z')] AS next
+        ARRAY[` + jsonNextSQL + `] AS next
     FROM ladder.recurring WHERE destination = $1::text AND key > $2::text AND key >= $3::text%[1]s ORDER BY key LIMIT $4::bigint
 ) AS page WHERE starts_with(key, $3::text)`
 
@@ -248,19 +250,25 @@ func (e *ScheduleEntry) setComputedFields(now time.Time) {
 	e.Next = []time.Time{e.Next[0].In(second.Location()), second, times.Next(second)}
 }
 
-// The recursive query jumps from one destination to the next in the primary key indexes, so its
-// cost does not depend on the number of timers. The %s in destinationsFormat takes one
-// nextDestinationFormat for each table.
-const (
-	destinationsFormat = `
+// destinationsSQL returns a query for the destinations in the tables. The query jumps from one
+// destination to the next in the primary key indexes, so its cost does not depend on the number of
+// timers.
+func destinationsSQL(tables []string) string {
+	first := func(condition string) string {
+		var ofTables []string
+		for _, table := range tables {
+			ofTables = append(ofTables, `(SELECT min(t.destination) FROM ladder.`+table+` AS t WHERE `+condition+`)`)
+		}
+		return `least(` + strings.Join(ofTables, ", ") + `)`
+	}
+	return `
 WITH RECURSIVE found (destination) AS (
-    SELECT ''::text COLLATE "C"
+    SELECT ` + first(`t.destination >= ''`) + `
     UNION ALL
-    SELECT least(%s) FROM found WHERE found.destination IS NOT NULL
+    SELECT ` + first(`t.destination > found.destination`) + ` FROM found WHERE found.destination IS NOT NULL
 )
-SELECT coalesce(json_agg(destination), '[]')::text FROM (SELECT destination FROM found WHERE destination <> '' LIMIT 1000) AS listed`
-	nextDestinationFormat = `(SELECT min(t.destination) FROM ladder.%s AS t WHERE t.destination > found.destination)`
-)
+SELECT coalesce(json_agg(destination), '[]')::text FROM (SELECT destination FROM found WHERE destination IS NOT NULL LIMIT 1000) AS listed`
+}
 
 // Destinations returns the destinations that have timers or schedules, sorted, up to a thousand. It
 // leaves out an invalid destination that was stored by SQL, which the other methods would refuse.
@@ -290,9 +298,9 @@ func (p postgres) UsedDestinations(ctx context.Context, db DB) ([]string, error)
 	if err != nil {
 		return nil, p.withHint(err)
 	}
-	next := []string{fmt.Sprintf(nextDestinationFormat, "timers"), fmt.Sprintf(nextDestinationFormat, "outbox")}
+	tables := []string{"timers", "outbox"}
 	if access.canRead {
-		next = append(next, fmt.Sprintf(nextDestinationFormat, "recurring"))
+		tables = append(tables, "recurring")
 	}
-	return scanJSON[[]string](p.queryRow(ctx, db, fmt.Sprintf(destinationsFormat, strings.Join(next, ", "))))
+	return scanJSON[[]string](p.queryRow(ctx, db, destinationsSQL(tables)))
 }

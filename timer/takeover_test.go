@@ -3,7 +3,7 @@ package timer_test
 import (
 	"context"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -53,8 +53,7 @@ func TestTCPTimeoutsApplyOnlyToTheRelaysTransactions(t *testing.T) {
 
 // A freezer is a tracer that stops reading when the answer to a claim of overdue timers begins.
 type freezer struct {
-	once   sync.Once
-	frozen chan struct{}
+	frozen atomic.Bool
 	thawed <-chan struct{}
 }
 
@@ -71,7 +70,7 @@ func (f *freezer) TraceBatchStart(ctx context.Context, _ *pgx.Conn, data pgx.Tra
 
 func (f *freezer) TraceBatchQuery(ctx context.Context, _ *pgx.Conn, _ pgx.TraceBatchQueryData) {
 	if ctx.Value(f) == true {
-		f.once.Do(func() { close(f.frozen) })
+		f.frozen.Store(true)
 		<-f.thawed
 	}
 }
@@ -83,7 +82,7 @@ func TestFaultLongARelayFreezesDuringAClaim(t *testing.T) {
 	b.requireTCPToLinux()
 	b.run(`UPDATE ladder.timers SET due = due - interval '1 min'`)
 
-	tracer := &freezer{frozen: make(chan struct{}), thawed: t.Context().Done()}
+	tracer := &freezer{thawed: t.Context().Done()}
 	config := b.pool.Config()
 	config.ConnConfig.Tracer = tracer
 	pool, err := pgxpool.NewWithConfig(t.Context(), config)
@@ -92,7 +91,7 @@ func TestFaultLongARelayFreezesDuringAClaim(t *testing.T) {
 	freezing := *b.site
 	freezing.pool = pool
 	freezing.relay(newPublisher(t, b.url), timer.RelayConfig{})
-	<-tracer.frozen
+	b.await(tracer.frozen.Load, "the tracer has not recognized the claim")
 	b.await(func() bool { return b.count(`timers WHERE xmax <> '0'`) == b.total }, "the claim has locked nothing")
 
 	const last = "0:1"
