@@ -46,7 +46,7 @@ func TestTCPTimeoutsApplyOnlyToTheRelaysTransactions(t *testing.T) {
 	require.Equal(t, 2, s.count(`seen WHERE operation = 'INSERT'`))
 	require.Equal(t, "20000 10 5", s.ask(s.pool, `SELECT string_agg(DISTINCT timeouts, ', ') FROM ladder.seen`))
 	for _, conn := range s.pool.AcquireAllIdle(t.Context()) {
-		defer conn.Release() //nolint:gocritic // a released connection could be acquired again
+		t.Cleanup(conn.Release)
 		require.Equal(t, before, s.ask(conn, timeouts))
 	}
 }
