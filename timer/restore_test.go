@@ -64,7 +64,7 @@ func TestGuideErasesOneCustomer(t *testing.T) {
 		mentions := []timer.Timer{
 			{Destination: "mail", Key: customer + ":order"},
 			{Destination: "mail", Key: fmt.Sprint("header", i), Headers: map[string]string{"customer": customer}},
-			{Destination: "mail", Key: fmt.Sprint("body", i), Body: []byte("\xff\x00" + customer)},
+			{Destination: "mail", Key: fmt.Sprint("body", i), Body: []byte("\xff\x00" + strings.ToUpper(customer))},
 			{Destination: timer.ToExchange("events", customer), Key: "routed"},
 		}
 		s.scheduleMany(mentions)
@@ -78,7 +78,7 @@ func TestGuideErasesOneCustomer(t *testing.T) {
 	}
 	s.run(`ANALYZE ladder.recurring, ladder.timers, ladder.outbox, ladder.handled`)
 	mentioning := func(rows, customer string) string {
-		return s.ask(s.pool, fmt.Sprintf(`SELECT count(*) FROM %s AS r WHERE r::text ~ '%s|%[2]x'`, rows, customer))
+		return s.ask(s.pool, fmt.Sprintf(`SELECT count(*) FROM %s AS r WHERE r::text ~ '%s|%[2]x|%x'`, rows, customer, strings.ToUpper(customer)))
 	}
 	const statistics = `(SELECT * FROM pg_stats WHERE schemaname = 'ladder')`
 	require.NotEqual(t, "0", mentioning(statistics, erased))
