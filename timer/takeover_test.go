@@ -45,7 +45,9 @@ func TestTCPTimeoutsApplyOnlyToTheRelaysTransactions(t *testing.T) {
 
 	require.Equal(t, 2, s.count(`seen WHERE operation = 'INSERT'`))
 	require.Equal(t, "20000 10 5", s.ask(s.pool, `SELECT string_agg(DISTINCT timeouts, ', ') FROM ladder.seen`))
-	for _, conn := range s.pool.AcquireAllIdle(t.Context()) {
+	idle := s.pool.AcquireAllIdle(t.Context())
+	require.NotEmpty(t, idle)
+	for _, conn := range idle {
 		t.Cleanup(conn.Release)
 		require.Equal(t, before, s.ask(conn, timeouts))
 	}
