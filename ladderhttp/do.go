@@ -45,9 +45,10 @@ const (
 // [*StatusError] with [errors.As], and decide yourself. A later version may classify a status
 // differently.
 //
-// Retry-After can be a number of seconds, with or without a fraction, or an HTTP date. Do compares
-// a date with the response's Date header if there is one, so the two clocks need not agree. A
-// wait of more than twelve hours counts as twelve hours.
+// Retry-After can be a number of seconds, with or without a fraction. It can also be a Unix time,
+// an HTTP date, such a date with UTC or an offset as its zone, or a date of RFC 3339. Do compares a
+// time with the response's Date header if there is one, so the two clocks need not agree. A wait of
+// more than twelve hours counts as twelve hours.
 //
 // Unless the client has a CheckRedirect, only GET and HEAD follow redirects, and any other redirect
 // is a StatusError. Otherwise the 200 of a login page would acknowledge the message.
