@@ -48,7 +48,9 @@ const (
 // more than twelve hours counts as twelve hours.
 //
 // Unless the client has a CheckRedirect, only GET and HEAD follow redirects, and any other redirect
-// is a StatusError. Otherwise the 200 of a login page would acknowledge the message.
+// is a StatusError. Otherwise the 200 of a login page would acknowledge the message. Some
+// transports follow redirects themselves, which Do can't prevent. The result is then a StatusError
+// if a redirect has changed the method, as a 302 does, but a 307 doesn't.
 //
 // A handler's error is logged and stored, and URLs often contain secrets. The error's text
 // therefore has only the scheme and the host of a URL, and nothing of the response's body.

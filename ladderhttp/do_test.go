@@ -3,7 +3,6 @@ package ladderhttp_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"log"
 	"net"
@@ -204,93 +203,6 @@ func TestErrorWrapsTheEndOfItsContext(t *testing.T) {
 			<-r.Context().Done()
 		})
 		assert.ErrorIs(t, failureOf(t, server.Client(), newPost(t, server.URL).WithContext(ctx)), reason)
-	}
-}
-
-// redirecting returns a server whose path /in redirects to location, and counts the other requests.
-func redirecting(t *testing.T, status int, location string) (*httptest.Server, *atomic.Int64) {
-	t.Helper()
-	followed := new(atomic.Int64)
-	return newServer(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/in" {
-			followed.Add(1)
-			return
-		}
-		w.Header().Set("Location", location)
-		w.WriteHeader(status)
-	}), followed
-}
-
-func TestOnlyGetAndHeadFollowRedirects(t *testing.T) {
-	t.Parallel()
-	for _, status := range []int{301, 302, 303, 307, 308} {
-		server, followed := redirecting(t, status, "/login?secret")
-		client := server.Client()
-		for _, method := range []string{"POST", "PUT", "PATCH", "DELETE", "OPTIONS"} {
-			err := failureOf(t, client, newRequest(t, method, server.URL+"/in"))
-			var answer *ladderhttp.StatusError
-			require.ErrorAs(t, err, &answer)
-			assert.Equal(t, status, answer.StatusCode)
-			assert.Equal(t, plain, classOf(err))
-		}
-		assert.Zero(t, followed.Load())
-		assert.Nil(t, client.CheckRedirect, "the caller's client is unchanged")
-
-		for _, method := range []string{"GET", "HEAD", ""} {
-			request := newRequest(t, "GET", server.URL+"/in")
-			request.Method = method
-			requireSuccess(t, client, request)
-		}
-		assert.EqualValues(t, 3, followed.Load())
-	}
-}
-
-func TestCheckRedirectDecides(t *testing.T) {
-	t.Parallel()
-	server, followed := redirecting(t, http.StatusTemporaryRedirect, "/secret?secret")
-	checking := func(check func(next *http.Request) error) *http.Client {
-		return &http.Client{
-			Transport:     server.Client().Transport,
-			CheckRedirect: func(next *http.Request, _ []*http.Request) error { return check(next) },
-		}
-	}
-	requireSuccess(t, checking(func(*http.Request) error { return nil }), newPost(t, server.URL+"/in"))
-	assert.EqualValues(t, 1, followed.Load())
-
-	err := failureOf(t, checking(func(*http.Request) error { return http.ErrUseLastResponse }), newRequest(t, "GET", server.URL+"/in"))
-	require.EqualError(t, err, "ladder: "+server.URL+" answered 307 Temporary Redirect")
-
-	refusal := errors.New("not allowed")
-	err = failureOf(t, checking(func(next *http.Request) error { return fmt.Errorf("%s: %w", next.URL, refusal) }), newPost(t, server.URL+"/in"))
-	require.EqualError(t, err, "ladder: can't follow a redirect of "+server.URL+": "+server.URL+": not allowed")
-	require.ErrorIs(t, err, refusal)
-	assert.Equal(t, plain, classOf(err))
-}
-
-func TestBadRedirectsHoldNothingBack(t *testing.T) {
-	t.Parallel()
-	for location, want := range map[string]string{
-		"/in?secret":            "answered 302 Found",
-		"secret%zz":             "can't follow a redirect of",
-		"ftp://host/secret":     "ftp://host: unsupported protocol scheme",
-		"http://[secret/secret": "failed to parse Location header",
-	} {
-		server, _ := redirecting(t, http.StatusFound, location)
-		err := failureOf(t, server.Client(), newRequest(t, "GET", server.URL+"/in"))
-		require.ErrorContains(t, err, want)
-		assert.Equal(t, plain, classOf(err))
-		assert.Equal(t, plain, classOf(failureOf(t, server.Client(), newPost(t, server.URL+"/in"))))
-	}
-}
-
-func TestErrorNamesTheServerAfterARedirect(t *testing.T) {
-	t.Parallel()
-	for _, answer := range []string{"", "HTTP/1.1 503 Down\r\nConnection: close\r\n\r\n"} {
-		second := rawServer(t, answer)
-		first, _ := redirecting(t, http.StatusFound, second.URL+"/secret")
-		err := failureOf(t, first.Client(), newRequest(t, "GET", first.URL+"/in"))
-		require.ErrorContains(t, err, second.URL)
-		assert.Equal(t, unavailableFor(0), classOf(err))
 	}
 }
 

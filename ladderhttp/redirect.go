@@ -24,11 +24,33 @@ func send(client *http.Client, request *http.Request) (*http.Response, *url.URL,
 		return nil
 	}
 	response, err := copied.Do(request) //nolint:gosec // the caller chooses the URL
-	return response, target, err
+	if err != nil || client.CheckRedirect != nil {
+		return response, target, err
+	}
+	if redirect := redirectThatChangedMethod(response); redirect != nil {
+		_ = response.Body.Close()
+		redirect.Body = http.NoBody // the transport has closed it
+		return redirect, redirect.Request.URL, nil
+	}
+	return response, target, nil
 }
 
+// redirectThatChangedMethod searches the redirects that have led to a response, and can return nil.
+// A transport with a client of its own follows redirects without asking our CheckRedirect.
+func redirectThatChangedMethod(response *http.Response) *http.Response {
+	for next := response.Request; next != nil && next.Response != nil; next = next.Response.Request {
+		redirect := next.Response
+		if redirect.Request != nil && methodOf(redirect.Request) != methodOf(next) {
+			return redirect
+		}
+	}
+	return nil
+}
+
+func methodOf(request *http.Request) string { return cmp.Or(request.Method, http.MethodGet) }
+
 func followOnlyGetAndHead(_ *http.Request, via []*http.Request) error {
-	method := cmp.Or(via[0].Method, http.MethodGet)
+	method := methodOf(via[0])
 	onlyReads := method == http.MethodGet || method == http.MethodHead
 	if onlyReads && len(via) < maxRedirects {
 		return nil
