@@ -5,6 +5,7 @@ package ladderhttp
 import (
 	"errors"
 	"net/http"
+	"net/url"
 	"time"
 
 	"github.com/rabbitladder/ladder"
@@ -30,6 +31,8 @@ const (
 //
 //   - If there is no answer, the error is [ladder.Unavailable]. That includes a timeout, an unknown
 //     host, a bad certificate, and a request whose body fails while it is read.
+//   - If a client of golang.org/x/oauth2 gets no token, the error is Unavailable, because the token
+//     can be the whole service's. Its text has the issuer's code, such as invalid_grant, or status.
 //   - For 408, 502, 503, 504, and 521 to 530, the error is Unavailable, or [ladder.UnavailableFor]
 //     if the response has a Retry-After.
 //   - For 429, and for 403 with a Retry-After, the error is UnavailableFor, and the wait is at
@@ -68,22 +71,33 @@ func Do(client *http.Client, request *http.Request) (*http.Response, error) {
 		client = &http.Client{Timeout: defaultTimeout}
 	}
 	response, target, err := send(client, request)
-	redirectRefused := err != nil && response != nil // net/http has closed the body then
-	switch {
-	case redirectRefused, isInvalidLocation(err):
-		return nil, newRequestError("can't follow a redirect of", target, err)
-	case isInvalidRequest(err):
-		return nil, newRequestError("can't send the request to", target, err)
-	case err != nil:
-		return nil, ladder.Unavailable(newRequestError("no answer from", target, err))
-	case response.StatusCode/100 != 2:
-		return nil, classify(newStatusError(response, target))
+	if err != nil {
+		redirectRefused := response != nil // net/http has closed the body then
+		return nil, classifyFailure(client, target, err, redirectRefused)
+	}
+	if response.StatusCode/100 != 2 {
+		return nil, classifyStatus(newStatusError(response, target))
 	}
 	return response, nil
 }
 
-// classify marks the error as unavailable if the next message would get the same answer.
-func classify(err *StatusError) error {
+// classifyFailure marks an error of client.Do as unavailable, unless the message may be its cause.
+func classifyFailure(client *http.Client, target *url.URL, err error, redirectRefused bool) error {
+	reason := reasonOf(err)
+	if redirectRefused || isInvalidLocation(err) {
+		return newRequestError("can't follow a redirect of", target, reason, err)
+	}
+	if isInvalidRequest(err) {
+		return newRequestError("can't send the request to", target, reason, err)
+	}
+	if reason, ok := whyNoToken(client, reason); ok {
+		return ladder.Unavailable(newRequestError("no token for", target, reason, err))
+	}
+	return ladder.Unavailable(newRequestError("no answer from", target, reason, err))
+}
+
+// classifyStatus marks the error as unavailable if the next message would get the same answer.
+func classifyStatus(err *StatusError) error {
 	wait := retryAfter(err.Header, time.Now())
 	switch {
 	case err.isQuota():

@@ -20,16 +20,22 @@ func (e *requestError) Error() string { return e.text }
 func (e *requestError) Unwrap() error { return e.err }
 
 // newRequestError wraps an error of client.Do. Its text has the problem, the target's origin and
-// the cause, in that order.
-func newRequestError(problem string, target *url.URL, err error) error {
-	cause := err
+// the reason, in that order.
+func newRequestError(problem string, target *url.URL, reason string, err error) error {
 	if fromClient, ok := errors.AsType[*url.Error](err); ok {
 		fromClient.URL = origin(target) // error trackers also report the wrapped errors
-		cause = fromClient.Err
 	}
 	server := cmp.Or(origin(target), "a URL without a host")
-	text := fmt.Sprintf("ladder: %s %s: %s", problem, server, redact(cause.Error(), target))
+	text := fmt.Sprintf("ladder: %s %s: %s", problem, server, redact(reason, target))
 	return &requestError{text: text, err: err}
+}
+
+// reasonOf returns the text of an error of client.Do, without the method and the URL before it.
+func reasonOf(err error) string {
+	if fromClient, ok := errors.AsType[*url.Error](err); ok {
+		return fromClient.Err.Error()
+	}
+	return err.Error()
 }
 
 // origin returns the scheme and the host of a URL, or "" if it has no host.
@@ -51,7 +57,8 @@ var (
 
 // redact shortens each URL in an error's text to its origin, and removes paths and quoted texts.
 // net/http quotes a malformed response and a bad Location, and a custom transport or CheckRedirect
-// can print any URL.
+// can print any URL. redact also drops all lines but the first, because a transport can append a
+// whole response.
 func redact(text string, target *url.URL) string {
 	// A query can contain spaces and quotation marks, so the patterns would not find its end.
 	if target != nil && endOfURL.MatchString(target.String()) {
@@ -59,6 +66,7 @@ func redact(text string, target *url.URL) string {
 		text = strings.ReplaceAll(text, strconv.Quote(target.String()), strconv.Quote(short))
 		text = strings.ReplaceAll(text, target.String(), short)
 	}
+	text, _, _ = strings.Cut(text, "\n")
 	text = quotation.ReplaceAllStringFunc(text, redactQuotation)
 	return urlOrPath.ReplaceAllStringFunc(text, redactURLOrPath)
 }

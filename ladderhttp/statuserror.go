@@ -35,8 +35,11 @@ func newStatusError(response *http.Response, from *url.URL) *StatusError {
 
 // Error returns a text such as "ladder: https://api.example.com answered 404 Not Found".
 func (e *StatusError) Error() string {
-	server := cmp.Or(e.origin, "the server")
-	// When the command and the page group failures, they keep a number that follows "answered".
-	text := fmt.Sprintf("ladder: %s answered %d %s", server, e.StatusCode, http.StatusText(e.StatusCode))
-	return strings.TrimSpace(text)
+	return "ladder: " + answered(cmp.Or(e.origin, "the server"), e.StatusCode)
+}
+
+// answered says which status a server has sent. When the command and the page group failures, they
+// keep a number that follows "answered".
+func answered(server string, status int) string {
+	return strings.TrimSpace(fmt.Sprintf("%s answered %d %s", server, status, http.StatusText(status)))
 }

@@ -1,5 +1,5 @@
-// Package libraries tests the code in the documents that uses protobuf, GORM, bun or ent. It is a
-// separate module, so that no published module depends on them.
+// Package libraries tests what the documents say about protobuf, GORM, bun, ent and HTTP clients.
+// It is a separate module, so that no published module depends on them.
 package libraries
 
 import (
