@@ -180,7 +180,8 @@ func (b *Broker) accept(exchange, key string, msg amqp.Publishing, consumerQueue
 // Enqueue puts a message into a queue, as if a plain AMQP client had published it to the default
 // exchange. Enqueue adds no MessageId and no headers, and Delivery.Destination is the queue's name.
 // [Broker.Published] does not list the message. Priority, CC and BCC have no effect, and Expiration
-// only sets Delivery.Expires.
+// only sets Delivery.Expires. As with amqp091-go, an int in the headers arrives as an int32, and
+// loses its upper bits. A [ladder.Publisher] sends an int as an int64.
 //
 // The queue must have been declared by [Broker.Consume] or [Broker.Bind]. A missing queue fails the
 // test, and so do headers and properties that AMQP cannot carry.
@@ -228,7 +229,8 @@ func (b *Broker) enqueue(call, queue, exchange, key string, msg amqp.Publishing)
 // carry the message.
 func copyPublishing(msg amqp.Publishing) (amqp.Publishing, error) {
 	const maxPropertyBytes = 255
-	headers, err := new(table.Copier).Value(msg.Headers)
+	copier := table.Copier{TruncateInts: true}
+	headers, err := copier.Value(msg.Headers)
 	if err != nil {
 		return msg, fmt.Errorf("header %w", err)
 	}

@@ -2,6 +2,7 @@ package publishing_test
 
 import (
 	"context"
+	"math"
 	"testing"
 	"time"
 
@@ -22,6 +23,7 @@ func TestEnqueueIsLikeAForeignPublisher(t *testing.T) {
 	config := ladder.ConsumerConfig{Connection: fixture.Patient(url), Queue: "orders"}
 	messages := []amqp.Publishing{
 		{},
+		{Headers: amqp.Table{"tenant": 7, "too large": math.MaxInt, "order": amqp.Table{"items": []any{-1, int64(1)}}}},
 		{
 			Body: []byte("17"), Headers: amqp.Table{"shop": "eu", "items": []any{int32(1)}, "BCC": []any{}}, ContentType: "text/plain",
 			MessageId: "17", Timestamp: time.Unix(9e8, 0), DeliveryMode: amqp.Persistent, Expiration: "3600000",
