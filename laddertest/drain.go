@@ -165,6 +165,12 @@ func (b *Broker) startDelivering(draining bool) (drain relay.Drain, ok bool) {
 	return b.drain, true
 }
 
+func (b *Broker) isDelivering() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.delivering
+}
+
 func (b *Broker) stopDelivering() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -70,6 +70,8 @@ func (s *site) cancel(key string) timer.Verdict {
 	return must(s.timers.Cancel(s.Context(), nil, "mail", key))
 }
 
+func (s *site) count() int { return must(s.timers.Count(s.Context(), nil, "mail", "")) }
+
 func (s *site) repeat(r timer.Recurring) {
 	r.Destination, r.Body = "mail", []byte(r.Key)
 	must(s.timers.Repeat(s.Context(), nil, r))
@@ -143,6 +145,57 @@ func TestHandlersScheduleAndCancel(t *testing.T) {
 		s.Drain()
 		require.Equal(s, []string{"first", "at once", "later"}, s.bodies())
 		require.Equal(s, 2*time.Hour, time.Since(start))
+	})
+}
+
+// A real relay deletes a timer only after the broker's confirm, when the handler has often started.
+func TestHandlerFindsItsOwnTimer(t *testing.T) {
+	run(t, func(s *site) {
+		s.handler = func(ctx context.Context, d *ladder.Delivery) error {
+			own := timer.Entry{Key: "last", MessageID: d.MessageId, Due: start.Add(time.Hour).Local(), Attempts: 1}
+			require.Equal(s, []timer.Entry{own}, must(s.timers.List(ctx, nil, "mail", timer.ListOptions{})))
+			require.Equal(s, 1, s.count())
+			require.Equal(s, timer.TooLate, s.cancel("last"))
+			require.Equal(s, timer.TooLate, must(s.timers.Move(ctx, nil, "mail", "last", start.Add(day))))
+
+			next := must(s.timers.Schedule(ctx, nil, timer.Timer{Destination: "mail", Key: "last", Delay: day, IfAbsent: true}))
+			require.False(s, next.Kept || next.Replaced)
+			require.Equal(s, 2, s.count())
+			return nil
+		}
+		s.schedule("last", time.Hour)
+		s.Advance(time.Hour)
+		require.Len(s, s.got, 1)
+		require.Equal(s, 1, s.count(), "the test finds only the next timer")
+		require.Equal(s, timer.Cancelled, s.cancel("last"))
+	})
+}
+
+func TestSentTimersAreSoonDeleted(t *testing.T) {
+	run(t, func(s *site) {
+		var counts []int
+		s.handler = func(_ context.Context, d *ladder.Delivery) error {
+			if string(d.Body) == "slow" {
+				time.Sleep(time.Second)
+			}
+			counts = append(counts, s.count())
+			return errFailed
+		}
+		s.schedule("quick", 0)
+		s.schedule("slow", 0)
+		s.Drain()
+		require.Equal(s, []int{2, 0, 0, 0}, counts, "two attempts each")
+	})
+}
+
+func TestHandlerFindsItsOwnRun(t *testing.T) {
+	run(t, func(s *site) {
+		var counts []int
+		s.handler = func(context.Context, *ladder.Delivery) error { counts = append(counts, s.count()); return nil }
+		s.repeat(timer.Recurring{Key: "hourly", Cron: "@hourly"})
+		s.Advance(3 * time.Hour)
+		require.Equal(s, []int{1, 1, 1}, counts)
+		require.Zero(s, s.count())
 	})
 }
 
