@@ -100,7 +100,7 @@ func TestRetryingClientTurnsA500IntoAnOutage(t *testing.T) {
 // tokenClients returns a client for each way in which oauth2 asks an issuer for a token.
 func tokenClients(ctx context.Context, t *testing.T, issuer string) map[string]*http.Client {
 	t.Helper()
-	key, err := rsa.GenerateKey(rand.Reader, 1024) //nolint:gosec // it protects nothing
+	key, err := rsa.GenerateKey(rand.Reader, 1024)
 	require.NoError(t, err)
 	user := oauth2.Config{Endpoint: oauth2.Endpoint{TokenURL: issuer}}
 	service := clientcredentials.Config{ClientID: "billing", ClientSecret: "secret", TokenURL: issuer}
