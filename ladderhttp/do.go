@@ -25,7 +25,12 @@ const (
 )
 
 // Do is like client.Do, but it returns a response only if the status is 2xx. Close that response's
-// body as usual. A nil client stands for one with a timeout of 30 seconds.
+// body as usual.
+//
+// Pass a client like the example's. A nil client stands for one with [http.DefaultTransport] and a
+// timeout of 30 seconds. That transport goes on using a dead HTTP/2 connection, so the consumer can
+// hold back long after the server has recovered. The client must not retry either, or Do takes its
+// error after a series of 500s for an outage.
 //
 // A handler can return Do's error as it is:
 //
@@ -45,6 +50,9 @@ const (
 // [*StatusError] with [errors.As], and decide yourself. A later version may classify a status
 // differently.
 //
+// Do doesn't know an API's own conventions, such as an error in the body of a 200, a bare 403 for a
+// used-up quota, or a Retry-After in milliseconds. Check for those in the handler.
+//
 // Retry-After can be a number of seconds, with or without a fraction. It can also be a Unix time,
 // an HTTP date, such a date with UTC or an offset as its zone, or a date of RFC 3339. Do compares a
 // time with the response's Date header if there is one, so the two clocks need not agree. A wait of
@@ -61,8 +69,9 @@ const (
 // whole URLs, so log only the text.
 //
 // Create the request with the handler's context, so that a shutdown or HandlerTimeout can end it.
-// If your messages go to several servers, set ConsumerConfig.Key. Otherwise one server that is down
-// holds back the messages for all of them.
+//
+// If your messages go to several servers, or use different credentials, set ConsumerConfig.Key.
+// Otherwise one server that is down, or one user's revoked token, holds back all other messages.
 func Do(client *http.Client, request *http.Request) (*http.Response, error) {
 	if request == nil {
 		return nil, errors.New("ladder: the HTTP request is nil")

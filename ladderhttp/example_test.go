@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"time"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/ladderhttp"
@@ -19,12 +20,23 @@ func ExampleDo() {
 	}))
 	defer api.Close()
 
+	// Unlike a nil client, this one notices a dead HTTP/2 connection, and keeps an idle connection
+	// for each of a consumer's ten handlers.
+	transport := &http.Transport{
+		HTTP2:               &http.HTTP2Config{SendPingTimeout: 10 * time.Second},
+		MaxIdleConnsPerHost: 10,
+		IdleConnTimeout:     time.Minute,
+		TLSHandshakeTimeout: 10 * time.Second,
+		Proxy:               http.ProxyFromEnvironment,
+	}
+	client := &http.Client{Transport: transport, Timeout: 10 * time.Second}
+
 	handle := func(ctx context.Context, d *ladder.Delivery) error {
 		request, err := http.NewRequestWithContext(ctx, http.MethodPost, api.URL, bytes.NewReader(d.Body))
 		if err != nil {
 			return err
 		}
-		response, err := ladderhttp.Do(nil, request)
+		response, err := ladderhttp.Do(client, request)
 		var answer *ladderhttp.StatusError
 		if errors.As(err, &answer) && answer.StatusCode == http.StatusUnprocessableEntity {
 			fmt.Printf("rejected: %s", answer.Body)

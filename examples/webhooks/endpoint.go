@@ -9,6 +9,7 @@ import (
 	"log"
 	"net/http"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/rabbitladder/ladder"
@@ -29,6 +30,18 @@ type sender struct {
 	// attempt, so a corrected URL also applies to the events that are waiting or have failed.
 	lookup func(ctx context.Context, customer string) (string, error)
 	client *http.Client
+}
+
+// newTransport returns a transport that notices a dead HTTP/2 connection. The default one would go
+// on using that connection, so the customer would be held back although its endpoint works.
+func newTransport() *http.Transport {
+	return &http.Transport{
+		HTTP2:               &http.HTTP2Config{SendPingTimeout: 10 * time.Second},
+		MaxIdleConnsPerHost: 10, // the consumer's Concurrency, so that each handler reuses one
+		IdleConnTimeout:     time.Minute,
+		TLSHandshakeTimeout: 10 * time.Second,
+		Proxy:               http.ProxyFromEnvironment,
+	}
 }
 
 func newClient(transport http.RoundTripper) *http.Client {

@@ -19,7 +19,6 @@ import (
 	"context"
 	"flag"
 	"log"
-	"net/http"
 	"os"
 	"time"
 
@@ -61,8 +60,8 @@ func run(ctx context.Context, broker string, app *demo) error {
 	if err != nil {
 		return err
 	}
-	// If your customers choose the URLs, use a transport that refuses to dial internal addresses.
-	s := sender{lookup: app.lookup, client: newClient(http.DefaultTransport)}
+	// If your customers choose the URLs, make the transport refuse to dial internal addresses.
+	s := sender{lookup: app.lookup, client: newClient(newTransport())}
 	return ladder.Run(ctx, publisher, consumer.With(s.send), app.sampleEvents(publisher))
 }
 

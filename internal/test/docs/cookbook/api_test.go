@@ -23,8 +23,18 @@ import (
 
 // docs: begin
 
-func postTo(url string) ladder.Handler {
-	client := &http.Client{Timeout: 10 * time.Second}
+func newClient() *http.Client {
+	transport := &http.Transport{
+		HTTP2:               &http.HTTP2Config{SendPingTimeout: 10 * time.Second}, // finds a dead connection
+		MaxIdleConnsPerHost: 10,                                                   // the consumer's Concurrency
+		IdleConnTimeout:     time.Minute,
+		TLSHandshakeTimeout: 10 * time.Second,
+		Proxy:               http.ProxyFromEnvironment,
+	}
+	return &http.Client{Transport: transport, Timeout: 10 * time.Second}
+}
+
+func postTo(client *http.Client, url string) ladder.Handler {
 	return func(ctx context.Context, d *ladder.Delivery) error {
 		request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(d.Body))
 		if err != nil {
@@ -119,7 +129,7 @@ func TestResultOfEachStatus(t *testing.T) {
 				w.WriteHeader(c.status)
 			}))
 			defer api.Close()
-			result := postTo(api.URL)(t.Context(), &ladder.Delivery{})
+			result := postTo(newClient(), api.URL)(t.Context(), &ladder.Delivery{})
 			wait, unavailable := ladder.AsUnavailable(result)
 			require.Equal(t, c.unavailable, unavailable)
 			assert.Equal(t, c.wait, wait)
@@ -145,7 +155,7 @@ func TestResultOfEachStatus(t *testing.T) {
 
 func TestMalformedURLStaysOutOfTheError(t *testing.T) {
 	t.Parallel()
-	assert.EqualError(t, postTo("https://api.invalid/%secret")(t.Context(), &ladder.Delivery{}), "the URL is malformed")
+	assert.EqualError(t, postTo(newClient(), "https://api.invalid/%secret")(t.Context(), &ladder.Delivery{}), "the URL is malformed")
 }
 
 func TestAPIThatHangsIsUnavailable(t *testing.T) {
@@ -156,7 +166,7 @@ func TestAPIThatHangsIsUnavailable(t *testing.T) {
 	defer close(release)
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	_, unavailable := ladder.AsUnavailable(postTo(api.URL)(ctx, &ladder.Delivery{}))
+	_, unavailable := ladder.AsUnavailable(postTo(newClient(), api.URL)(ctx, &ladder.Delivery{}))
 	assert.True(t, unavailable)
 }
 
@@ -179,7 +189,7 @@ func TestMessageOutlastsOutageAndRateLimit(t *testing.T) {
 	}))
 	t.Cleanup(api.Close)
 	s := newSite(t)
-	s.consume(t, invoices(s.rabbit), postTo(api.URL))
+	s.consume(t, invoices(s.rabbit), postTo(newClient(), api.URL))
 	require.NoError(t, s.ch.PublishWithContext(t.Context(), "", "invoices", false, false, amqp.Publishing{Body: []byte("17")}))
 	assert.Equal(t, "17", next(t, accepted))
 }
@@ -201,7 +211,7 @@ func TestShutdownDuringARequestUsesNoAttempt(t *testing.T) {
 	consumer, err := ladder.NewConsumer(s.ladder, config)
 	require.NoError(t, err)
 	ended := make(chan error, 1)
-	go func() { ended <- consumer.Run(ctx, postTo(api.URL)) }()
+	go func() { ended <- consumer.Run(ctx, postTo(newClient(), api.URL)) }()
 	next(t, consumer.Ready())
 	require.NoError(t, s.ch.PublishWithContext(t.Context(), "", "invoices", false, false, amqp.Publishing{}))
 	require.NoError(t, next(t, ended))

@@ -16,8 +16,7 @@ import (
 	"github.com/rabbitladder/ladder/laddertest"
 )
 
-// This file runs postTo against APIs in memory, on a virtual clock. Its tests replace
-// http.DefaultTransport, so they are not parallel.
+// This file runs postTo against APIs in memory, on a virtual clock.
 
 // An api answers a request with a status and a Retry-After, which can be "".
 type api func() (status int, retryAfter string)
@@ -56,15 +55,12 @@ type postResult struct{ accepted, failed, lostAttempts int }
 
 func postAll(t *testing.T, messages int, config ladder.ConsumerConfig, to api) (result postResult) {
 	t.Helper()
-	original := http.DefaultTransport
-	defer func() { http.DefaultTransport = original }()
-	http.DefaultTransport = to
 	config.Connection = &ladder.Connection{Logger: slog.New(slog.DiscardHandler)}
 	config.Queue = "calls"
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(t, err)
 	laddertest.Run(t, l, func(_ *testing.T, b *laddertest.Broker) {
-		post := postTo("https://api.invalid")
+		post := postTo(&http.Client{Transport: to}, "https://api.invalid")
 		b.Consume(config, func(ctx context.Context, d *ladder.Delivery) error {
 			err := post(ctx, d)
 			if err == nil {
@@ -83,11 +79,13 @@ func postAll(t *testing.T, messages int, config ladder.ConsumerConfig, to api) (
 }
 
 func TestEachUsedUpQuotaCostsOneAttempt(t *testing.T) {
+	t.Parallel()
 	result := postAll(t, 500, ladder.ConsumerConfig{}, withQuota(100, time.Minute, announcing(http.StatusForbidden)))
 	assert.Equal(t, postResult{accepted: 500, lostAttempts: 4}, result)
 }
 
 func TestRateLimitBelowTheQuotaCostsNoAttempt(t *testing.T) {
+	t.Parallel()
 	config := ladder.ConsumerConfig{RateLimit: ladder.Rate{Messages: 95, Per: time.Minute}}
 	assert.Equal(t, postResult{accepted: 500}, postAll(t, 500, config, withQuota(100, time.Minute, silent429)))
 }
@@ -102,6 +100,7 @@ func patientConfig() (config ladder.ConsumerConfig) {
 }
 
 func TestUnlimitedAttemptsOutlastEachQuota(t *testing.T) {
+	t.Parallel()
 	for name, quota := range map[string]api{
 		"one a second":        withQuota(1, time.Second, silent429),
 		"with a fraction":     withQuota(1, 1500*time.Millisecond, announcing(http.StatusTooManyRequests)),
@@ -116,6 +115,7 @@ func TestUnlimitedAttemptsOutlastEachQuota(t *testing.T) {
 
 // A few messages that keep failing for an hour count as bad ones, unless the API has named a wait.
 func TestOnlyUnlimitedAttemptsKeepTheLastMessagesOfASilentQuota(t *testing.T) {
+	t.Parallel()
 	daily := func() api { return withQuota(100, 24*time.Hour, silent429) }
 	assert.Equal(t, 3, postAll(t, 103, ladder.ConsumerConfig{}, daily()).failed)
 
@@ -125,6 +125,7 @@ func TestOnlyUnlimitedAttemptsKeepTheLastMessagesOfASilentQuota(t *testing.T) {
 }
 
 func TestAPIThatRefusesEverythingFailsTheMessages(t *testing.T) {
+	t.Parallel()
 	for _, status := range []int{http.StatusUnauthorized, http.StatusInternalServerError} {
 		refusing := func() (int, string) { return status, "" }
 		assert.Equal(t, postResult{failed: 20}, postAll(t, 20, ladder.ConsumerConfig{}, refusing))
