@@ -84,6 +84,9 @@ func (b *Broker) deliver(q *queue, e *entry) (deferred bool) {
 // consumer had already sent a copy for a retry or to the queue for failed messages, the message
 // exists twice, as with RabbitMQ. The observer is told [ladder.OutcomeLost]. A deferral has an
 // acknowledgement too, but the observer is not told if that is lost.
+//
+// A repeated delivery can lose its acknowledgement too. So LoseAcks(2) delivers one message three
+// times, and not two messages twice.
 func (b *Broker) LoseAcks(n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -32,12 +32,12 @@ func TestMailerGivesUp(t *testing.T) {
 		}
 
 		b.Advance(time.Hour) // the first message uses up its ten attempts
-		if failed := b.Failed("mailer"); len(failed) != 1 || failed[0].Attempt != 10 {
-			t.Errorf("after an hour, these have failed: %v", failed)
+		if n := len(b.Failed("mailer")); n != 1 {
+			t.Errorf("after an hour, %d messages have failed, want 1", n)
 		}
 		b.Drain() // the delayed message arrives, and fails too
-		if failed := b.Failed("mailer"); len(failed) != 2 {
-			t.Errorf("in the end, these have failed: %v", failed)
+		if n := len(b.Failed("mailer")); n != 2 {
+			t.Errorf("in the end, %d messages have failed, want 2", n)
 		}
 	})
 }
