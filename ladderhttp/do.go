@@ -29,15 +29,16 @@ const (
 //
 // Pass a client like the example's. A nil client stands for one with [http.DefaultTransport] and a
 // timeout of 30 seconds. That transport goes on using a dead HTTP/2 connection, so the consumer can
-// hold back long after the server has recovered. The client must not retry either, or Do takes its
-// error after a series of 500s for an outage.
+// hold back while the server is healthy. Don't use a client that retries. Such a client turns a
+// series of 500s into an error without a status, which Do takes for an outage.
 //
 // A handler can return Do's error as it is:
 //
 //   - If there is no answer, the error is [ladder.Unavailable]. That includes a timeout, an unknown
 //     host, a bad certificate, and a request whose body fails while it is read.
-//   - If a client of golang.org/x/oauth2 gets no token, the error is Unavailable, because the token
-//     can be the whole service's. Its text has the issuer's code, such as invalid_grant, or status.
+//   - If a client of golang.org/x/oauth2 gets no token, the error is Unavailable, because other
+//     messages may need the same token. Of the issuer's response, the text has only the status, or
+//     an error code such as invalid_grant.
 //   - For 408, 502, 503, 504, and 521 to 530, the error is Unavailable, or [ladder.UnavailableFor]
 //     if the response has a Retry-After.
 //   - For 429, and for 403 with a Retry-After, the error is UnavailableFor, and the wait is at
@@ -53,15 +54,16 @@ const (
 // Do doesn't know an API's own conventions, such as an error in the body of a 200, a bare 403 for a
 // used-up quota, or a Retry-After in milliseconds. Check for those in the handler.
 //
-// Retry-After can be a number of seconds, with or without a fraction. It can also be a Unix time,
-// an HTTP date, such a date with UTC or an offset as its zone, or a date of RFC 3339. Do compares a
-// time with the response's Date header if there is one, so the two clocks need not agree. A wait of
-// more than twelve hours counts as twelve hours.
+// Retry-After can be a number of seconds, with or without a fraction. It can also be a Unix time, a
+// date of RFC 3339, or an HTTP date, which may end in UTC or an offset instead of GMT. Do compares
+// a time with the response's Date header if there is one, so the two clocks need not agree. A wait
+// of more than twelve hours counts as twelve hours.
 //
 // Unless the client has a CheckRedirect, only GET and HEAD follow redirects, and any other redirect
 // is a StatusError. Otherwise the 200 of a login page would acknowledge the message. Some
-// transports follow redirects themselves, which Do can't prevent. The result is then a StatusError
-// if a redirect has changed the method, as a 302 does, but a 307 doesn't.
+// transports follow redirects themselves, which Do can't prevent. Do then returns an error if a
+// redirect has changed the method, as a 302 does. A 307 keeps the method, so Do accepts the
+// response that follows it.
 //
 // A handler's error is logged and stored, and URLs often contain secrets. The error's text
 // therefore has only the scheme and the host of a URL, and nothing of the response's body.
@@ -92,15 +94,15 @@ func Do(client *http.Client, request *http.Request) (*http.Response, error) {
 
 // classifyFailure marks an error of client.Do as unavailable, unless the message may be its cause.
 func classifyFailure(client *http.Client, target *url.URL, err error, redirectRefused bool) error {
+	if reason, ok := whyNoToken(client, target, err); ok {
+		return ladder.Unavailable(newRequestError("no token for", target, reason, err))
+	}
 	reason := reasonOf(err)
 	if redirectRefused || isInvalidLocation(err) {
 		return newRequestError("can't follow a redirect of", target, reason, err)
 	}
 	if isInvalidRequest(err) {
 		return newRequestError("can't send the request to", target, reason, err)
-	}
-	if reason, ok := whyNoToken(client, reason); ok {
-		return ladder.Unavailable(newRequestError("no token for", target, reason, err))
 	}
 	return ladder.Unavailable(newRequestError("no answer from", target, reason, err))
 }

@@ -217,6 +217,7 @@ func TestTransportsErrorLosesItsURLs(t *testing.T) {
 		`the answer was "a \"secret\"" or "secret`:            `the answer was "…" or "…"`,
 		"cannot log in: 502\nResponse: <p>secret</p>":         "cannot log in: 502",
 		"dial tcp: lookup oauth2: no such host":               "dial tcp: lookup oauth2: no such host",
+		`malformed header "line: oauth2: secret"`:             `malformed header "…"`,
 		"net/http: read tcp [::1]:1->[::1]:2: i/o timeout":    "net/http: read tcp [::1]:1->[::1]:2: i/o timeout",
 	} {
 		client := clientOf(func(*http.Request) (*http.Response, error) { return nil, errors.New(text) })

@@ -35,7 +35,7 @@ func send(client *http.Client, request *http.Request) (*http.Response, *url.URL,
 	return response, target, nil
 }
 
-// redirectThatChangedMethod searches the redirects that have led to a response, and can return nil.
+// redirectThatChangedMethod returns the redirect after which the method was another one, or nil.
 // A transport with a client of its own follows redirects without asking our CheckRedirect.
 func redirectThatChangedMethod(response *http.Response) *http.Response {
 	for next := response.Request; next != nil && next.Response != nil; next = next.Response.Request {

@@ -25,7 +25,7 @@ func FuzzIssuersResponseIsRemoved(f *testing.F) {
 			fmt.Errorf("oauth2: %q %q", response, response),
 			fmt.Errorf("oauth2: %q %q", "invalid_grant", response),
 			errors.New("oauth2: cannot fetch token: 502 secret\nResponse: " + response),
-			errors.New("sign the request: oauth2/example: status code 400: " + response),
+			fmt.Errorf("sign the request: %w", errors.New("oauth2/example: status code 400: "+response)),
 		} {
 			client := clientOf(func(*http.Request) (*http.Response, error) { return nil, cause })
 			err := failureOf(t, client, newPost(t, secretURL))

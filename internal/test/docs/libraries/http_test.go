@@ -129,11 +129,12 @@ func TestRefusedTokenShowsOnlyItsCodeOrStatus(t *testing.T) {
 	t.Parallel()
 	const json = "application/json"
 	for want, issuer := range map[string]http.HandlerFunc{
-		"invalid_grant":           answer(400, json, `{"error": "invalid_grant", "error_description": "secret was revoked"}`),
-		"invalid_client":          answer(401, json, `{"error_description": "secret, no invalid_grant", "error": "invalid_client"}`),
-		"temporarily_unavailable": answer(503, json, "{\n  \"error\": \"temporarily_unavailable\"\n}"),
-		"502 Bad Gateway":         answer(502, "text/html", "<p>could not pass on\nclient_secret=secret</p>"),
-		"403 Forbidden":           answer(403, json, `{"error": {"message": "secret"}}`),
+		"invalid_grant":             answer(400, json, `{"error": "invalid_grant", "error_description": "secret was revoked"}`),
+		"invalid_client":            answer(401, json, `{"error_description": "secret, no invalid_grant", "error": "invalid_client"}`),
+		"temporarily_unavailable":   answer(503, json, "{\n  \"error\": \"temporarily_unavailable\"\n}"),
+		"502 Bad Gateway":           answer(502, "text/html", "<p>could not pass on\nclient_secret=secret</p>"),
+		"500 Internal Server Error": answer(500, "text/html", `<script>let texts = {"error": "secret"}</script>`),
+		"403 Forbidden":             answer(403, json, `{"error": {"message": "secret"}}`),
 	} {
 		want = "the issuer answered " + want
 		grouped, _ := cause.Of(want)
@@ -185,6 +186,19 @@ func TestIssuerWithoutAnAnswerIsNamed(t *testing.T) {
 	}
 }
 
+func TestBrokenURLOfAnIssuerIsNoMessagesFault(t *testing.T) {
+	t.Parallel()
+	for name, client := range tokenClients(t.Context(), t, "") {
+		assert.Contains(t, requireNoToken(t, client), "unsupported protocol scheme", name)
+	}
+}
+
+func TestNumberInAnErrorIsNoStatus(t *testing.T) {
+	t.Parallel()
+	issuer := serve(t, answer(200, "application/json", `{"access_token": "secret", "expires_in": 300.5}`))
+	assert.Contains(t, requireNoToken(t, tokenClients(t.Context(), t, issuer)["jwt"]), "cannot unmarshal number")
+}
+
 func TestExpiredToken(t *testing.T) {
 	t.Parallel()
 	expired := &oauth2.Token{AccessToken: "secret", Expiry: time.Unix(1, 0)}
@@ -201,11 +215,16 @@ func TestHandlerStillFindsTheErrorOfOAuth2(t *testing.T) {
 	assert.Equal(t, "invalid_grant", refusal.ErrorCode)
 }
 
+// A nested transport returns the errors of a client of its own as they are.
+type nested struct{ http.Client }
+
+func (n *nested) RoundTrip(request *http.Request) (*http.Response, error) { return n.Do(request) }
+
 func TestTokenIsNotBlamedForTheAPI(t *testing.T) {
 	t.Parallel()
 	api := serve(t, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 	issuer := serve(t, answer(200, "application/json", `{"access_token": "secret"}`))
-	for _, base := range []*http.Client{new(http.Client), retrying(new(http.Client))} {
+	for _, base := range []*http.Client{new(http.Client), retrying(new(http.Client)), {Transport: new(nested)}} {
 		for name, client := range tokenClients(context.WithValue(t.Context(), oauth2.HTTPClient, base), t, issuer) {
 			assert.ErrorContains(t, do(t, client, http.MethodPost, api), "ladder: no answer from "+api, name)
 		}
