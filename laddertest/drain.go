@@ -165,17 +165,15 @@ func (b *Broker) startDelivering(draining bool) (drain relay.Drain, ok bool) {
 	return b.drain, true
 }
 
-func (b *Broker) isDelivering() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.delivering
-}
-
 func (b *Broker) stopDelivering() {
 	b.mu.Lock()
-	defer b.mu.Unlock()
 	b.delivering = false
 	b.drain = 0
+	callbacks := b.afterDelivering
+	b.mu.Unlock()
+	for _, f := range callbacks {
+		f()
+	}
 }
 
 // sleep moves the clock to the given time, or until a message is published or a timer changes.

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
@@ -185,6 +186,19 @@ func TestSentTimersAreSoonDeleted(t *testing.T) {
 		s.schedule("slow", 0)
 		s.Drain()
 		require.Equal(s, []int{2, 0, 0, 0}, counts, "two attempts each")
+	})
+}
+
+// Otherwise a handler's result would depend on whether the test has looked at the timers before.
+func TestSentTimersEndWithTheDrain(t *testing.T) {
+	run(t, func(s *site) {
+		s.schedule("sent", time.Hour)
+		s.Drain()
+		var verdict timer.Verdict
+		s.handler = func(context.Context, *ladder.Delivery) error { verdict = s.cancel("sent"); return nil }
+		s.Enqueue("mailer", amqp.Publishing{})
+		s.Drain()
+		require.Equal(s, timer.Absent, verdict)
 	})
 }
 
