@@ -10,5 +10,6 @@ function keepingScroll(change) {
   const anchor = parts.find((part) => part.getBoundingClientRect().bottom > 0);
   const top = anchor && topOf(anchor);
   change();
-  if (anchor?.isConnected) scrollBy(0, topOf(anchor) - top);
+  // WebKit would cut off the fraction, so the page would drift by up to a pixel at each change.
+  if (anchor?.isConnected) scrollBy(0, Math.round(topOf(anchor) - top));
 }
