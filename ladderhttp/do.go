@@ -73,7 +73,7 @@ const (
 // Create the request with the handler's context, so that a shutdown or HandlerTimeout can end it.
 //
 // If your messages go to several servers, or use different credentials, set ConsumerConfig.Key.
-// Otherwise one server that is down, or one user's revoked token, holds back all other messages.
+// Otherwise one server that is down, or one user's revoked token, can hold back all the others.
 func Do(client *http.Client, request *http.Request) (*http.Response, error) {
 	if request == nil {
 		return nil, errors.New("ladder: the HTTP request is nil")
