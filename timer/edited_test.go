@@ -122,10 +122,7 @@ func (s clockSite) requireHealthyRowsAreSent() *mailbox {
 		INSERT INTO ladder.recurring VALUES ('mail', 'healthy', '@daily', 'UTC', '0', false, now(), '', '{}', 'run')`)
 	inbox.waitForBodies(s, "punctual", "run")
 	for len(logged) > 0 {
-		// A busy machine can cause a timeout. If a row did, the messages above would be missing.
-		if line := <-logged; !strings.Contains(line, "no answer from the database") {
-			require.NotContains(s, line, "relay: failed")
-		}
+		require.NotContains(s, <-logged, "relay: failed")
 	}
 	return inbox
 }
