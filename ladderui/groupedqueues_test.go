@@ -7,6 +7,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 
+	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -18,14 +19,13 @@ func TestAPanicWhileGroupingGivesTheMessagesBack(t *testing.T) {
 	s.store(queue, messages-1, func(int, *amqp.Publishing) {})
 	areAllReady := func(r *ops.Report) bool { return r.FailedQueues[0].Ready == messages }
 	s.until(areAllReady)
-	var calls atomic.Int64
-	panicInMidScan := func() bool {
-		if calls.Add(1) == messages/2 {
+	var scans atomic.Int64
+	panicWhileHoldingMessages := func() {
+		if scans.Add(1) == 1 {
 			panic("a bug")
 		}
-		return false
 	}
-	s.serve(s.operator.Until(panicInMidScan), nil)
+	s.serve(inside.Of(s.operator).ForSearch(s.operator, panicWhileHoldingMessages), nil)
 
 	assert.Contains(t, s.get("failed"), "grouping the messages panicked")
 	s.until(areAllReady)

@@ -127,24 +127,25 @@ func (h *handler) replayOrDrop(r *request, q queue, s selection, action messageA
 		progress(read)
 		return selected && pending.Take(m.Key)
 	}
-	operator := h.Operator.With(h.newIntent(r, action.filter, note)).Until(pending.IsEmpty).Rate(action.rate)
+	operator := h.Operator.With(h.newIntent(r, action.filter, note)).Rate(action.rate)
+	untilDone := ops.Until(pending.IsEmpty)
 	takeFailed := func(d *ladder.Delivery) bool { return takes(s.matchFailed(d)) }
 	takeParked := func(p ops.Parked) bool { return takes(s.matchParked(p)) }
 	var result ops.Result
 	switch {
 	case action.verb == verbDrop && q.ParkingLadder == nil:
-		result, err = operator.DropFailed(ctx, q.Name, note, takeFailed)
+		result, err = operator.DropFailed(ctx, q.Name, note, takeFailed, untilDone)
 	case action.verb == verbDrop:
-		result, err = operator.DropParked(ctx, note, takeParked)
+		result, err = operator.DropParked(ctx, note, takeParked, untilDone)
 	case q.ParkingLadder == nil:
-		result, err = operator.To(action.overrideTarget).ReplayFailed(ctx, q.Name, takeFailed)
+		result, err = operator.ReplayFailed(ctx, q.Name, takeFailed, untilDone, ops.To(action.overrideTarget))
 	default:
 		result, err = operator.ReplayParked(ctx, func(p ops.Parked) string {
 			if !takeParked(p) {
 				return ""
 			}
 			return cmp.Or(action.overrideTarget, p.Destination)
-		}, nil)
+		}, nil, untilDone)
 	}
 	if result.Shared {
 		err = errors.Join(err, overview.ErrOtherReader)

@@ -30,9 +30,6 @@ type Cleaned struct {
 // objects stay. Clean needs the management API, [OperatorPermissions], and configure and read
 // permission for the failed queues. After an error, the result lists the objects deleted so far.
 func (o *Operator) Clean(ctx context.Context) (Cleaned, error) {
-	if o.dryRun {
-		return Cleaned{}, errDryRunUnsupported
-	}
 	c := &change.Cleanup{Client: &o.client, Queues: []string{}, Exchanges: []string{}}
 	err := change.RequireStatistics(ctx, &o.client)
 	if err == nil {

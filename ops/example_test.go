@@ -57,6 +57,7 @@ func ExampleOperator_ReplayFailed() {
 	defer operator.Close()
 
 	filter := ops.Filter{Text: "connection refused", Since: time.Now().Add(-time.Hour)}
+	// To only count the messages, add the option ops.DryRun().
 	result, err := operator.Rate(50).ReplayFailed(context.Background(), "mailer", filter.Failed)
 	if err != nil {
 		panic(err)

@@ -21,10 +21,6 @@ import (
 //
 // The error wraps [ErrNoJournal] if one of the two ladders has no journal.
 func (o *Operator) CopyJournal(ctx context.Context, to *Operator) (batches int, err error) {
-	targetDryRun := to != nil && to.dryRun
-	if o.dryRun || targetDryRun {
-		return 0, errDryRunUnsupported
-	}
 	if to == nil {
 		return 0, fmt.Errorf("%w: the ladder to copy the journal to is nil", ladder.ErrInvalidConfig)
 	}

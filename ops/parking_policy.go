@@ -69,9 +69,6 @@ func (o *Operator) ParkingPolicy() (ParkingPolicy, error) {
 // only one policy to each exchange. If another policy already applies to the delivery exchange,
 // nothing is changed, and the error says what to add to that policy. Edit the policy, then retry.
 func (o *Operator) AddParkingPolicy(ctx context.Context) error {
-	if o.dryRun {
-		return errDryRunUnsupported
-	}
 	parking, other, exists, err := o.competingPolicy(ctx)
 	if err != nil {
 		return err
@@ -96,9 +93,6 @@ func (o *Operator) AddParkingPolicy(ctx context.Context) error {
 // objects that do not exist. While messages are parked, it changes nothing and returns a
 // [*ladder.NotEmptyError]: replay or drop them first. It takes 15 seconds, like [Operator.Remove].
 func (o *Operator) RemoveParkingPolicy(ctx context.Context) error {
-	if o.dryRun {
-		return errDryRunUnsupported
-	}
 	parking, other, _, err := o.competingPolicy(ctx)
 	if err != nil {
 		return err

@@ -30,7 +30,7 @@ type Result struct {
 	// Shared is true if the operation may have missed messages. If you repeat the operation,
 	// remember that it then also takes the messages that have arrived meanwhile.
 	//
-	// The usual cause is another client that reads the queue. Unless [Operator.First] is used, an
+	// The usual cause is another client that reads the queue. Unless [First] is used, an
 	// operation on failed, parked or stopped messages waits about five seconds for that client to
 	// requeue them. A classic queue does not show a client that took messages earlier with
 	// basic.get. A TTL or a length limit can also remove messages during the operation, and a wrong
@@ -96,13 +96,13 @@ func (o *Operator) explainReadError(ctx context.Context, queue string, err error
 // drop deletes the messages of a queue that the callback chooses. The callback also returns the
 // destination for the log, or an error if the message must stay.
 func (o *Operator) drop(
-	ctx context.Context, queue, note string, decide func(amqp.Delivery) (destination string, chosen bool, err error),
+	ctx context.Context, queue, note string, opts readOptions, decide func(amqp.Delivery) (destination string, chosen bool, err error),
 ) (Result, error) {
 	var result Result
 	if strings.TrimSpace(note) == "" {
 		return result, fmt.Errorf("%w: note is empty: say why the messages are deleted", ladder.ErrInvalidConfig)
 	}
-	err := o.readQueue(ctx, queue, &result, func(r *reader.Reader) error {
+	err := o.readQueue(ctx, queue, opts, &result, func(r *reader.Reader) error {
 		return r.Batches(ctx, func(batch []amqp.Delivery) error {
 			for _, raw := range batch {
 				destination, chosen, err := decide(raw)
@@ -116,7 +116,7 @@ func (o *Operator) drop(
 					result.Kept++
 					continue
 				}
-				if o.dryRun {
+				if opts.dryRun {
 					r.Keep(raw)
 					result.Done++
 					continue
@@ -155,9 +155,9 @@ type Scan struct {
 }
 
 // scan calls f with the messages of a queue, and leaves them there.
-func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery) (more bool)) (result Scan, err error) {
+func (o *Operator) scan(ctx context.Context, queue string, opts readOptions, f func(amqp.Delivery) (more bool)) (result Scan, err error) {
 	var read Result
-	err = o.readQueue(ctx, queue, &read, func(r *reader.Reader) error {
+	err = o.readQueue(ctx, queue, opts, &read, func(r *reader.Reader) error {
 		r.ReadOnly = true
 		defer func() { result.Unread = max(r.Length()-result.Read, 0) }()
 		show := func(raw amqp.Delivery) (more bool) {
@@ -187,18 +187,22 @@ func (o *Operator) scan(ctx context.Context, queue string, f func(amqp.Delivery)
 }
 
 // listMessages reads at most limit messages of a queue, and leaves them there.
-func listMessages[T any](ctx context.Context, o *Operator, queue string, limit int, parse func(amqp.Delivery) T) ([]T, error) {
+func listMessages[T any](ctx context.Context, o *Operator, queue string, limit int, options []ListOption, parse func(amqp.Delivery) T) ([]T, error) {
+	var opts listOptions
+	for _, option := range options {
+		option.applyList(&opts)
+	}
 	var all []T
 	size := 0
 	isFull := func() bool { return len(all) >= limit || size >= maxListBytes }
-	limited := o.First(max(limit, 1)).Until(isFull)
-	seen, err := limited.scan(ctx, queue, func(raw amqp.Delivery) bool {
+	limited := readOptions{maxMessages: max(limit, 1), shouldStop: isFull}
+	seen, err := o.scan(ctx, queue, limited, func(raw amqp.Delivery) bool {
 		all = append(all, parse(raw))
 		size += len(raw.Body)
 		return true
 	})
-	if err == nil && o.onCut != nil && seen.Unread > 0 {
-		o.onCut(seen.Unread)
+	if err == nil && opts.onCut != nil && seen.Unread > 0 {
+		opts.onCut(seen.Unread)
 	}
 	return all, err
 }
@@ -208,7 +212,7 @@ const maxListBytes = 64 << 20
 
 // readQueue connects, calls f with a reader of a queue that is not a level, and requeues the
 // messages that f kept. It sets result.Shared if the reader may have missed messages.
-func (o *Operator) readQueue(ctx context.Context, queue string, result *Result, f func(*reader.Reader) error) error {
+func (o *Operator) readQueue(ctx context.Context, queue string, opts readOptions, result *Result, f func(*reader.Reader) error) error {
 	return o.client.WithReusableSession(ctx, func(s *session.Session) (back bool, err error) {
 		if err := snapshot.CheckLongName(ctx, &o.client, s, queue); err != nil {
 			return false, err
@@ -217,7 +221,7 @@ func (o *Operator) readQueue(ctx context.Context, queue string, result *Result, 
 		if err != nil {
 			return false, err
 		}
-		if limit != nil && !o.takesAll {
+		if limit != nil && !opts.takesAll() {
 			// An empty queue has nothing to lose. It is not read, because a message could arrive.
 			if state, err := broker.Count(ctx, s, queue); err == nil && state.Messages+state.Consumers == 0 {
 				return true, nil
@@ -227,9 +231,9 @@ func (o *Operator) readQueue(ctx context.Context, queue string, result *Result, 
 		r := &reader.Reader{
 			Session:         s,
 			Queue:           queue,
-			Limit:           o.maxMessages,
+			Limit:           opts.maxMessages,
 			Poll:            o.useBasicGet,
-			Done:            o.shouldStop,
+			Done:            opts.shouldStop,
 			OnlyDueMessages: queue != o.client.Ladder.StoppedQueue(),
 		}
 		if r.Limit == 0 {

@@ -112,15 +112,6 @@ func deliveryLimitOf(s *snapshot.Snapshot, q management.Queue) *deliveryLimit {
 	return limit
 }
 
-// takingAll returns a copy of o that may read a queue with a delivery limit, if the caller has
-// chosen all messages and none of o's settings leaves some behind.
-func (o *Operator) takingAll(choosesAll bool) *Operator {
-	other := *o
-	mayLeaveSome := o.dryRun || o.maxMessages != 0 || o.shouldStop != nil
-	other.takesAll = choosesAll && !mayLeaveSome
-	return &other
-}
-
 // delayQueuePattern matches the queues with delayed messages, of any ladder in any format.
 var delayQueuePattern = regexp.MustCompile(`(` + broker.SizePattern + `(level-\d\d|level-entry[.-].+|hold-\d|stopped)|^nsb\.(v2\.)?delay-level-\d\d|(^|_)celery_delayed_\d\d?)$`)
 

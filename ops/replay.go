@@ -44,6 +44,7 @@ var ErrNoRoom = errors.New("ladder: the queue has no room")
 // A replayer republishes failed, parked or stopped messages, as fast as their queues can take them.
 type replayer struct {
 	from         *Operator
+	opts         readOptions
 	publisher    *ladder.Publisher
 	limiter      *backpressure.Limiter
 	exchanges    broker.ReplayExchanges
@@ -62,17 +63,18 @@ type replayMessage struct {
 }
 
 // withReplayer calls f with a replayer for the target operator's ladder, then closes the replayer.
-func (o *Operator) withReplayer(ctx context.Context, to *Operator, f func(*replayer) error) (result Result, err error) {
+func (o *Operator) withReplayer(ctx context.Context, to *Operator, opts readOptions, f func(*replayer) error) (result Result, err error) {
 	if err := o.checkRate(); err != nil {
 		return result, err
 	}
 	p := &replayer{
 		from: o,
+		opts: opts,
 		limiter: &backpressure.Limiter{
 			Client:      &to.client,
 			Rate:        o.replayRate,
-			DryRun:      o.dryRun,
-			OnUnchecked: o.onUnseen,
+			DryRun:      opts.dryRun,
+			OnUnchecked: opts.onUnseen,
 		},
 		reportedFull: map[backpressure.FullError]bool{},
 	}
@@ -116,14 +118,14 @@ func (p *replayer) queuesOf(resolver *snapshot.Resolver, destination string) []s
 
 // replayQueue replays a queue's messages, except those for which prepare returns nil or an error.
 func (p *replayer) replayQueue(ctx context.Context, queue string, prepare func(amqp.Delivery) (*replayMessage, error)) error {
-	return p.from.readQueue(ctx, queue, &p.result, func(r *reader.Reader) error {
+	return p.from.readQueue(ctx, queue, p.opts, &p.result, func(r *reader.Reader) error {
 		reading, cancel := withGracePeriod(ctx, replayGracePeriod)
 		defer cancel()
 		return r.Batches(reading, func(batch []amqp.Delivery) error {
 			var outgoing []*replayMessage
 			for _, raw := range batch {
 				m, err := prepare(raw)
-				if m != nil && p.from.dryRun { // a real run makes this check when it publishes
+				if m != nil && p.opts.dryRun { // a real run makes this check when it publishes
 					reason, _ := m.Delivery.Headers[ladder.HeaderFailureReason].(string)
 					err = m.CheckComplete(reason)
 				}
@@ -222,7 +224,7 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 	for i, m := range outgoing {
 		messages[i] = m.Republished
 	}
-	if p.from.dryRun {
+	if p.opts.dryRun {
 		for _, m := range messages {
 			r.Keep(*m.Delivery)
 		}
@@ -288,7 +290,7 @@ func (p *replayer) explainUnroutable(err error, m wire.Republished) error {
 	switch {
 	case !errors.Is(err, ladder.ErrUnroutable):
 		return err
-	case p.from.replayTarget != "":
+	case p.opts.replayTarget != "":
 		return fmt.Errorf("%w: %s cannot go to queue %s, which does not exist", err, wire.DescribeMessage(m.Delivery.MessageId), m.Queue)
 	}
 	return fmt.Errorf("%w: %s failed in queue %s, which does not exist: start a consumer of that queue, and replay again, or replay with --to if it was renamed",

@@ -43,10 +43,7 @@ type rescheduler struct {
 
 // newPass returns a rescheduler that republishes messages into their own ladder.
 func (o *Operator) newPass(ctx context.Context, mode passMode, progress func(Result)) (*rescheduler, error) {
-	switch {
-	case o.dryRun:
-		return nil, errDryRunUnsupported
-	case !o.client.Format.HasDueTimes:
+	if !o.client.Format.HasDueTimes {
 		return nil, fmt.Errorf("%w: %s: messages of other programs do not say reliably when they are due", ladder.ErrInvalidConfig, o.client.Ladder)
 	}
 	margin, err := o.measureClockMargin(ctx)
@@ -240,7 +237,6 @@ func (r *rescheduler) newCursor(queue *reader.Level, level int) *reader.Cursor {
 	return &reader.Cursor{
 		Level:       queue,
 		Mark:        r.pass + "." + strconv.Itoa(level),
-		Limit:       r.from.maxMessages,
 		CanOvertake: isQuorum && version.AtLeast(queue.Session.Version(), 4, 3, 0),
 	}
 }

@@ -88,9 +88,6 @@ func (o *Operator) scanLevels(ctx context.Context, mode passMode, scan *levelSca
 	if err := o.checkRate(); err != nil {
 		return result, err
 	}
-	if o.maxMessages > 0 || o.shouldStop != nil {
-		return result, fmt.Errorf("%w: First and Until: a scan of the levels reads all messages", ladder.ErrInvalidConfig)
-	}
 	action := ActionScan
 	if mode == stopping {
 		action = ActionStop

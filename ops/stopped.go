@@ -19,9 +19,9 @@ import (
 
 // ScanStopped calls f with each message that [Operator.StopDelayed] has stopped, until f returns
 // false. It republishes nothing, and works like [Operator.ScanParked].
-func (o *Operator) ScanStopped(ctx context.Context, f func(Delayed) (more bool)) (result Scan, err error) {
+func (o *Operator) ScanStopped(ctx context.Context, f func(Delayed) (more bool), options ...ScanOption) (result Scan, err error) {
 	err = o.withStopped(ctx, func(routes *snapshot.Resolver) (err error) {
-		result, err = o.scan(ctx, o.client.Ladder.StoppedQueue(), func(raw amqp.Delivery) bool {
+		result, err = o.scan(ctx, o.client.Ladder.StoppedQueue(), newReadOptions(options), func(raw amqp.Delivery) bool {
 			address, d := o.parseStopped(raw)
 			return f(o.newDelayed(routes, address, d))
 		})
@@ -48,14 +48,16 @@ type ReplayStoppedConfig struct {
 // for all if choose is nil. Each waits for the rest of its delay, and keeps its attempt, age and
 // expiry. Clocks are handled as in [Operator.Move], and everything else as in
 // [Operator.ReplayParked].
-func (o *Operator) ReplayStopped(ctx context.Context, config ReplayStoppedConfig, choose func(Delayed) bool) (result Result, err error) {
+func (o *Operator) ReplayStopped(ctx context.Context, config ReplayStoppedConfig, choose func(Delayed) bool, options ...ReplayOption) (result Result, err error) {
 	if _, err := o.client.Ladder.BindingKey(config.To); config.To != "" && err != nil {
 		return result, err
 	}
-	o, end := o.takingAll(choose == nil).beginAction(ctx, ActionReplay, o.client.Ladder.StoppedQueue())
+	opts := newReadOptions(options)
+	opts.choosesAll = choose == nil
+	o, end := o.beginUnlessDry(ctx, ActionReplay, o.client.Ladder.StoppedQueue(), opts)
 	defer func() { end(result.Done, err) }()
 	err = o.withStopped(ctx, func(routes *snapshot.Resolver) (err error) {
-		result, err = o.withReplayer(ctx, o, func(p *replayer) (err error) {
+		result, err = o.withReplayer(ctx, o, opts, func(p *replayer) (err error) {
 			p.progress = config.Progress
 			p.limiter.Indirect = true
 			r := stoppedReplay{replayer: p, config: config, choose: choose, routes: routes}
@@ -115,11 +117,13 @@ func (r stoppedReplay) prepare(raw amqp.Delivery) (*replayMessage, error) {
 }
 
 // DropStopped deletes stopped messages. It works like [Operator.DropParked].
-func (o *Operator) DropStopped(ctx context.Context, note string, choose func(Delayed) bool) (result Result, err error) {
-	o, end := o.takingAll(choose == nil).beginDrop(ctx, o.client.Ladder.StoppedQueue(), note)
+func (o *Operator) DropStopped(ctx context.Context, note string, choose func(Delayed) bool, options ...DropOption) (result Result, err error) {
+	opts := newReadOptions(options)
+	opts.choosesAll = choose == nil
+	o, end := o.beginDrop(ctx, o.client.Ladder.StoppedQueue(), note, opts)
 	defer func() { end(result.Done, err) }()
 	err = o.withStopped(ctx, func(routes *snapshot.Resolver) (err error) {
-		result, err = o.drop(ctx, o.client.Ladder.StoppedQueue(), note, func(raw amqp.Delivery) (string, bool, error) {
+		result, err = o.drop(ctx, o.client.Ladder.StoppedQueue(), note, opts, func(raw amqp.Delivery) (string, bool, error) {
 			address, d := o.parseStopped(raw)
 			return d.Destination, choose == nil || choose(o.newDelayed(routes, address, d)), nil
 		})
@@ -142,7 +146,7 @@ func (o *Operator) moveStopped(ctx context.Context, to *Operator) (Result, error
 	if err := to.declareStopped(ctx); err != nil {
 		return Result{}, err
 	}
-	return o.takingAll(true).withReplayer(ctx, to, func(p *replayer) error {
+	return o.withReplayer(ctx, to, readOptions{choosesAll: true}, func(p *replayer) error {
 		p.failFast = true
 		return p.replayQueue(ctx, o.client.Ladder.StoppedQueue(), func(raw amqp.Delivery) (*replayMessage, error) {
 			address, d := o.parseStopped(raw)

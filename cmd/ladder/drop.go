@@ -22,7 +22,7 @@ type queueDrop[T any] struct {
 	takesAll  bool // no filter is set
 	matches   func(T) bool
 	key       func(T) overview.MessageKey
-	drop      func(o *ops.Operator, note string, choose func(T) bool) (ops.Result, error)
+	drop      func(o *ops.Operator, note string, choose func(T) bool, options ...ops.DropOption) (ops.Result, error)
 }
 
 // A dropCount is what the prompt has counted.
@@ -59,12 +59,12 @@ func (d queueDrop[T]) run(ctx context.Context, o *ops.Operator, flags *ladderFla
 // count adds the matching messages to counted, and returns a summary for the prompt. It uses a dry
 // run, which is not recorded in the journal.
 func (d queueDrop[T]) count(o *ops.Operator, counted *dropCount) (string, error) {
-	result, err := d.drop(o.DryRun(), "none is dropped", func(message T) bool {
+	result, err := d.drop(o, "none is dropped", func(message T) bool {
 		if d.matches(message) {
 			counted.keys.Add(d.key(message))
 		}
 		return false
-	})
+	}, ops.DryRun())
 	summary := fmt.Sprintf("%d of %s", counted.keys.Count(), pluralize(result.Kept, d.kind+" message"))
 	counted.isIncomplete = result.Shared
 	if counted.isIncomplete {

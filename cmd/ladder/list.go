@@ -40,7 +40,7 @@ func rowLimit(limit int, flags *ladderFlags, parsed *kong.Context) (int, error) 
 type queueList[T any] struct {
 	listFlags
 	isFiltered bool
-	scan       func(*ops.Operator, func(T) (more bool)) (ops.Scan, error)
+	scan       func(*ops.Operator, func(T) (more bool), ...ops.ScanOption) (ops.Scan, error)
 	matches    func(filter, T) bool
 	print      func(io.Writer, iter.Seq[T]) error
 	// describe and summarize are nil if a terminal gets no groups below the list.
@@ -66,9 +66,9 @@ func (l queueList[T]) runWith(filter filter, flags *ladderFlags, parsed *kong.Co
 		return err
 	}
 	defer o.Close()
-	reader := o
+	var options []ops.ScanOption
 	if !l.isFiltered && limit < math.MaxInt {
-		reader = o.First(limit) // do not fetch more messages than will be listed
+		options = append(options, ops.First(limit)) // do not fetch more messages than will be listed
 	}
 	var seen ops.Scan
 	listed := 0
@@ -76,7 +76,7 @@ func (l queueList[T]) runWith(filter filter, flags *ladderFlags, parsed *kong.Co
 	wantsSummary := isForPerson && !l.isFiltered && l.summarize != nil
 	groups := overview.GroupSet{}
 	err = printList(stdio.out, l.print, func(yield func(T) bool) (err error) {
-		seen, err = l.scan(reader, func(message T) bool {
+		seen, err = l.scan(o, func(message T) bool {
 			if !l.matches(filter, message) {
 				return true
 			}
@@ -85,7 +85,7 @@ func (l queueList[T]) runWith(filter filter, flags *ladderFlags, parsed *kong.Co
 				groups.Add(l.describe(message))
 			}
 			return yield(message) && listed < limit
-		})
+		}, options...)
 		return err
 	})
 	if err != nil {

@@ -74,8 +74,8 @@ func (s listSummary) readAgain(ctx context.Context, queue string) ([]overview.Gr
 	// End the scan with Until, because a cut connection can count towards a delivery limit.
 	end := time.Now().Add(s.flags.shortTimeout())
 	isOver := func() bool { return time.Now().After(end) }
-	o := inside.Of(s.operator).Cautious(s.operator).Until(isOver)
-	scan, err := overview.ScanGroups(ctx, o, queue)
+	o := inside.Of(s.operator).Cautious(s.operator)
+	scan, err := overview.ScanGroups(ctx, o, queue, ops.Until(isOver))
 	switch {
 	case err != nil || len(scan.Groups) > 0:
 		return scan.Groups, err

@@ -85,10 +85,12 @@ func (c *parkingListCommand) Run(ctx context.Context, flags *ladderFlags, parsed
 		listFlags:  c.listFlags,
 		isFiltered: c.isSet(),
 		matches:    c.matches,
-		scan:       func(o *ops.Operator, f func(ops.Parked) bool) (ops.Scan, error) { return o.ScanParked(ctx, f) },
-		print:      func(out io.Writer, list iter.Seq[ops.Parked]) error { return c.print(out, flags, list) },
-		describe:   overview.ParkedMessage,
-		summarize:  func(s listSummary) error { return s.printParked(ctx) },
+		scan: func(o *ops.Operator, f func(ops.Parked) bool, options ...ops.ScanOption) (ops.Scan, error) {
+			return o.ScanParked(ctx, f, options...)
+		},
+		print:     func(out io.Writer, list iter.Seq[ops.Parked]) error { return c.print(out, flags, list) },
+		describe:  overview.ParkedMessage,
+		summarize: func(s listSummary) error { return s.printParked(ctx) },
 	}.run(flags, parsed, stdio)
 	return c.reportUnknownDestination(stdio.err, err)
 }
@@ -130,8 +132,8 @@ func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdi
 	}
 	details = c.appendRate(details...)
 	intent := flags.intent(filter.describeForJournal(c.String(), details...), c.Note)
-	o, verb := c.apply(o.With(intent), stdio)
-	show, end := startProgress(stdio.err, verb)
+	o = c.withRate(o).With(intent)
+	show, end := startProgress(stdio.err, c.verb())
 	choose := func(p ops.Parked) string {
 		switch {
 		case !c.matches(filter, p):
@@ -144,9 +146,9 @@ func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdi
 	if c.takesAll() && c.To == "" {
 		choose = nil // see ops.ErrDeliveryLimit
 	}
-	result, err := o.ReplayParked(ctx, choose, func(r ops.Result) { show(r.Done) })
+	result, err := o.ReplayParked(ctx, choose, func(r ops.Result) { show(r.Done) }, c.options(stdio)...)
 	end()
-	return c.reportUnknownDestination(stdio.err, reportSelected(stdio, flags, verb, filter, result, err))
+	return c.reportUnknownDestination(stdio.err, reportSelected(stdio, flags, c.verb(), filter, result, err))
 }
 
 type parkingDropCommand struct {
@@ -187,8 +189,8 @@ func (c *parkingDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 		takesAll:  c.takesAll(),
 		matches:   func(p ops.Parked) bool { return c.matches(filter, p) },
 		key:       overview.KeyOfParked,
-		drop: func(o *ops.Operator, note string, choose func(ops.Parked) bool) (ops.Result, error) {
-			return o.DropParked(ctx, note, choose)
+		drop: func(o *ops.Operator, note string, choose func(ops.Parked) bool, options ...ops.DropOption) (ops.Result, error) {
+			return o.DropParked(ctx, note, choose, options...)
 		},
 	}.run(ctx, o, flags, stdio)
 	return c.reportUnknownDestination(stdio.err, err)

@@ -39,7 +39,9 @@ func (c *stoppedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed
 		listFlags:  listFlags{mostFlag: c.mostFlag},
 		isFiltered: c.isSet(),
 		matches:    func(_ filter, m ops.Delayed) bool { return selection.matches(m) },
-		scan:       func(o *ops.Operator, f func(ops.Delayed) bool) (ops.Scan, error) { return o.ScanStopped(ctx, f) },
+		scan: func(o *ops.Operator, f func(ops.Delayed) bool, options ...ops.ScanOption) (ops.Scan, error) {
+			return o.ScanStopped(ctx, f, options...)
+		},
 		print: func(out io.Writer, list iter.Seq[ops.Delayed]) error {
 			return printDelayed(out, flags, list, emptyText)
 		},
@@ -59,10 +61,10 @@ func (c *stoppedShowCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 		return err
 	}
 	what := "stopped message" + selection.describeOwn()
-	scan := func(o *ops.Operator, _ filter, yield func(shownMessage) bool) (ops.Scan, error) {
+	scan := func(o *ops.Operator, _ filter, yield func(shownMessage) bool, options ...ops.ScanOption) (ops.Scan, error) {
 		return o.ScanStopped(ctx, func(m ops.Delayed) bool {
 			return !c.matchesID(m.MessageID) || !selection.matches(m) || yield(newShownStopped(m))
-		})
+		}, options...)
 	}
 	return c.showFirst(ctx, flags, stdio, what, selection.filter, c.isSet(), scan)
 }
@@ -108,18 +110,18 @@ func (c *stoppedReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdi
 	}
 	details = c.appendRate(details...)
 	intent := flags.intent(selection.describeForJournal(details...), c.Note)
-	o, verb := c.apply(o.With(intent), stdio)
-	show, end := startProgress(stdio.err, verb)
+	o = c.withRate(o).With(intent)
+	show, end := startProgress(stdio.err, c.verb())
 	config := ops.ReplayStoppedConfig{
 		Now:         c.Now,
 		To:          optional.OrZero(c.To),
 		DropUserIDs: c.DropUserIDs,
 		Progress:    func(r ops.Result) { show(r.Done) },
 	}
-	result, err := o.ReplayStopped(ctx, config, choose)
+	result, err := o.ReplayStopped(ctx, config, choose, c.options(stdio)...)
 	end()
 	selection.reportMisses(stdio.err, err)
-	return reportSelected(stdio, flags, verb, selection.filter, result, err)
+	return reportSelected(stdio, flags, c.verb(), selection.filter, result, err)
 }
 
 type stoppedDropCommand struct {
@@ -148,8 +150,8 @@ func (c *stoppedDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 		takesAll:  !c.isSet(),
 		matches:   selection.matches,
 		key:       overview.KeyOfStopped,
-		drop: func(o *ops.Operator, note string, choose func(ops.Delayed) bool) (ops.Result, error) {
-			return o.DropStopped(ctx, note, choose)
+		drop: func(o *ops.Operator, note string, choose func(ops.Delayed) bool, options ...ops.DropOption) (ops.Result, error) {
+			return o.DropStopped(ctx, note, choose, options...)
 		},
 	}.run(ctx, o, flags, stdio)
 	selection.reportMisses(stdio.err, err)

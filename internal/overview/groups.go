@@ -172,7 +172,7 @@ var ErrOtherReader = errors.New("some messages of this queue were not found, " +
 
 // ScanGroups groups all messages of a failed queue, or of the operator's parking queue. It never
 // groups a sample. RabbitMQ reorders requeued messages, so each sample would give other numbers.
-func ScanGroups(ctx context.Context, o *ops.Operator, queue string) (result GroupScan, err error) {
+func ScanGroups(ctx context.Context, o *ops.Operator, queue string, options ...ops.ScanOption) (result GroupScan, err error) {
 	all := GroupSet{}
 	read := 0
 	add := func(m Message) (more bool) {
@@ -183,9 +183,9 @@ func ScanGroups(ctx context.Context, o *ops.Operator, queue string) (result Grou
 	}
 	var scan ops.Scan
 	if queue == o.Ladder().ParkingQueue() {
-		scan, err = o.ScanParked(ctx, func(p ops.Parked) bool { return add(ParkedMessage(p)) })
+		scan, err = o.ScanParked(ctx, func(p ops.Parked) bool { return add(ParkedMessage(p)) }, options...)
 	} else {
-		scan, err = o.ScanFailed(ctx, queue, func(d *ladder.Delivery) bool { return add(FailedMessage(d)) })
+		scan, err = o.ScanFailed(ctx, queue, func(d *ladder.Delivery) bool { return add(FailedMessage(d)) }, options...)
 	}
 	if err != nil || scan.Shared {
 		return GroupScan{}, cmp.Or(err, ErrOtherReader)

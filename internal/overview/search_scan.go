@@ -55,11 +55,11 @@ func (q *queueScan) run(ctx context.Context, o *ops.Operator) string {
 		}
 	}
 	wasStopped := false
-	o = inside.Of(o).ForSearch(o, onFirstMessage).Until(func() bool {
+	untilStopped := ops.Until(func() bool {
 		wasStopped = reading.Err() != nil
 		return wasStopped
 	})
-	seen, err := q.read(connected, o)
+	seen, err := q.read(connected, inside.Of(o).ForSearch(o, onFirstMessage), untilStopped)
 	q.summarize()
 	wasCut := err != nil && connected.Err() != nil
 	if wasStopped || wasCut {
@@ -73,7 +73,7 @@ func (q *queueScan) run(ctx context.Context, o *ops.Operator) string {
 	return q.findGap(seen, err)
 }
 
-func (q *queueScan) read(ctx context.Context, o *ops.Operator) (ops.Scan, error) {
+func (q *queueScan) read(ctx context.Context, o *ops.Operator, until ops.ScanOption) (ops.Scan, error) {
 	q.groups = GroupSet{}
 	q.failedIn = map[string]bool{}
 	switch q.Kind {
@@ -83,14 +83,14 @@ func (q *queueScan) read(ctx context.Context, o *ops.Operator) (ops.Scan, error)
 				q.groups.Add(ParkedMessage(p))
 			}
 			return true
-		})
+		}, until)
 	case StoppedMessages:
 		return o.ScanStopped(ctx, func(m ops.Delayed) bool {
 			if q.count(q.filter.CheckDelayed(m)) {
 				q.groups.Add(ParkedMessage(ops.Parked{Destination: m.Destination, ToExchange: m.ToExchange}))
 			}
 			return true
-		})
+		}, until)
 	default:
 		return o.ScanFailed(ctx, q.Name, func(d *ladder.Delivery) bool {
 			if d.Failure != nil && len(q.failedIn) < MaxGroups {
@@ -100,7 +100,7 @@ func (q *queueScan) read(ctx context.Context, o *ops.Operator) (ops.Scan, error)
 				q.groups.Add(FailedMessage(d))
 			}
 			return true
-		})
+		}, until)
 	}
 }
 

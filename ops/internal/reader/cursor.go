@@ -20,7 +20,6 @@ import (
 type Cursor struct {
 	*Level
 	Mark        string // the wire.HeaderPass of the copies that are made from this level
-	Limit       int    // the most messages to read; 0 means all
 	CanOvertake bool
 	Copies      int // unread copies that have come back to this level; the caller adds them
 
@@ -42,9 +41,6 @@ func (c *Cursor) Next(ctx context.Context) int {
 		if c.read >= 2*c.Length || onlyCopiesLeft {
 			return 0
 		}
-	}
-	if c.Limit > 0 {
-		n = min(n, c.Limit-c.read)
 	}
 	return n
 }

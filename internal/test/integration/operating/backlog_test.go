@@ -19,8 +19,8 @@ func TestReplaySendsNothingThatWouldExpire(t *testing.T) {
 	s.failIn("policy", nil, 5)
 	s.putPolicy("ttl", "^policy$", 0, map[string]any{"message-ttl": 3000})
 	for queue, o := range map[string]*ops.Operator{"argument": s.newOperator(withoutAPI), "policy": s.operator} {
-		for _, o := range []*ops.Operator{o.DryRun(), o} {
-			result, err := o.ReplayFailed(testwait.Context(t), queue, nil)
+		for _, options := range [][]ops.ReplayFailedOption{{ops.DryRun()}, nil} {
+			result, err := o.ReplayFailed(testwait.Context(t), queue, nil, options...)
 			require.NoError(t, err)
 			assert.Equal(t, []int{0, 5}, []int{result.Done, result.Kept})
 			require.Len(t, result.Errors, 1)
@@ -52,7 +52,7 @@ func TestReplayKeepsPaceWithoutSeeingPolicies(t *testing.T) {
 	s.putPolicy("short", "^(idle|busy)$", 0, map[string]any{"max-length": 20})
 	s.failIn("idle", nil, 100)
 	depth := -1
-	result, err := s.operator.OnUnseen(func(string) { depth = s.depth("idle") }).ReplayFailed(testwait.Context(t), "idle", nil)
+	result, err := s.operator.ReplayFailed(testwait.Context(t), "idle", nil, ops.OnUnseen(func(string) { depth = s.depth("idle") }))
 	require.NoError(t, err)
 	assert.Zero(t, depth, "the warning comes first")
 	assert.Equal(t, []int{21, 79}, []int{result.Done, result.Kept})

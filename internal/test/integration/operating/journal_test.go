@@ -115,7 +115,7 @@ func TestJournalNotesActionsWithoutBeingToldOfIt(t *testing.T) {
 
 	require.NoError(t, o.Pause(ctx, "hooks"))
 	require.Error(t, o.Pause(ctx, "missing"))
-	_, err := o.DryRun().ReplayFailed(ctx, "hooks", nil)
+	_, err := o.ReplayFailed(ctx, "hooks", nil, ops.DryRun())
 	require.NoError(t, err)
 	_, err = o.CorrectFailed(ctx, "hooks", func(d *ladder.Delivery) bool { return d.MessageId == "a" }, []byte("new"))
 	require.NoError(t, err)

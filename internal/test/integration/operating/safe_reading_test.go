@@ -63,8 +63,10 @@ func TestMessagesThatStayKeepTheirOrder(t *testing.T) {
 		result, err := s.operator.Realign(fixture.Unhurried(t), nil)
 		require.NoError(t, err)
 		require.Equal(t, n/5*4, result.Kept)
-		_, err = s.operator.First(3).Realign(fixture.Unhurried(t), nil) // ends among the requeued messages
-		require.NoError(t, err)
+		ctx, cancel := context.WithCancel(fixture.Unhurried(t))
+		interrupted, err := s.operator.Realign(ctx, func(ops.Result) { cancel() })
+		require.ErrorIs(t, err, context.Canceled)
+		require.Less(t, interrupted.Kept, result.Kept, "the pass ends among the requeued messages")
 		assert.IsIncreasing(t, s.takeNumbers(n)[:result.Kept], queueType)
 	}
 }
@@ -120,7 +122,7 @@ func TestListsLoseNothingUnderADeliveryLimit(t *testing.T) {
 		_, err := s.operator.ListFailed(ctx, "mailer", 1)
 		require.ErrorIs(t, err, want)
 	}
-	check(s.operator.DryRun().ReplayFailed(ctx, "mailer", nil))
+	check(s.operator.ReplayFailed(ctx, "mailer", nil, ops.DryRun()))
 	check(s.operator.ReplayFailed(ctx, "mailer", func(*ladder.Delivery) bool { return false }))
 	check(s.operator.DropParked(ctx, "test", func(ops.Parked) bool { return false }))
 

@@ -49,7 +49,7 @@ func TestScanNoticesAnotherReader(t *testing.T) {
 	var inner ops.Scan
 	outer, err := s.operator.ScanParked(testwait.Context(t), func(ops.Parked) bool {
 		var err error
-		inner, err = s.operator.First(3).ScanParked(testwait.Context(t), all)
+		inner, err = s.operator.ScanParked(testwait.Context(t), all, ops.First(3))
 		assert.NoError(t, err)
 		return false
 	})
@@ -184,10 +184,10 @@ func TestUntilEndsAReplay(t *testing.T) {
 	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
 	s.fail(1000)
 	found := false
-	result, err := s.operator.Until(func() bool { return found }).ReplayFailed(fixture.Unhurried(t), boundQueue, func(d *ladder.Delivery) bool {
+	result, err := s.operator.ReplayFailed(fixture.Unhurried(t), boundQueue, func(d *ladder.Delivery) bool {
 		found = found || d.MessageId == "50"
 		return d.MessageId == "50"
-	})
+	}, ops.Until(func() bool { return found }))
 	require.NoError(t, err)
 	assert.Equal(t, 1, result.Done)
 	assert.Less(t, result.Kept, 200)

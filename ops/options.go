@@ -1,0 +1,120 @@
+package ops
+
+// Each kind of option embeds the kinds that fewer operations take. The compiler therefore refuses
+// an option wherever the operation would not heed it.
+
+// A ScanOption limits how much of a queue is read; see [First] and [Until]. Scans, drops and
+// replays of failed, parked and stopped messages take it.
+type ScanOption interface {
+	DropOption
+	isScanOption()
+}
+
+// A DropOption is [DryRun] or a [ScanOption]. Drops and replays take it.
+type DropOption interface {
+	ReplayOption
+	isDropOption()
+}
+
+// A ReplayOption is [OnUnseen] or a [DropOption]. All replays take it.
+type ReplayOption interface {
+	ReplayFailedOption
+	isReplayOption()
+}
+
+// A ReplayFailedOption is [To], [Incomplete] or a [ReplayOption]. [Operator.ReplayFailed] and
+// [Operator.CorrectFailed] take it.
+type ReplayFailedOption interface {
+	apply(*readOptions)
+}
+
+// A ListOption is an option of [Operator.ListFailed] and [Operator.ListParked]; see [OnCut].
+type ListOption interface {
+	applyList(*listOptions)
+}
+
+// First makes an operation read only the first n messages of the queue. This is faster if the queue
+// is long. Zero means no limit.
+func First(n int) ScanOption {
+	return readOption(func(o *readOptions) { o.maxMessages = n })
+}
+
+// Until makes an operation stop once done returns true. Use Until to skip the rest of a long queue
+// after you have found the messages that you want.
+func Until(done func() bool) ScanOption {
+	return readOption(func(o *readOptions) { o.shouldStop = done })
+}
+
+// DryRun makes a replay, a correction or a drop read the messages, but leave them all in their
+// queue. Result.Done counts the messages that a real run would affect. Nothing is recorded in the
+// journal.
+func DryRun() DropOption {
+	return readOption(func(o *readOptions) { o.dryRun = true })
+}
+
+// OnUnseen makes a replay call f as soon as it adds a line to Result.Unseen, the list of checks
+// that the replay could not make. f is normally called before the first affected message is sent.
+// The exception is the warning that the target queue has not grown.
+func OnUnseen(f func(line string)) ReplayOption {
+	return readOption(func(o *readOptions) { o.onUnseen = f })
+}
+
+// To sends replayed and corrected messages to the given queue, instead of the queue that they
+// failed in. Use To for a renamed queue. The messages keep their destination.
+func To(queue string) ReplayFailedOption {
+	return readOption(func(o *readOptions) { o.replayTarget = queue })
+}
+
+// Incomplete also replays failed messages with headers that amqp091-go cannot read. The messages
+// lose those headers. By default, such messages stay in the failed queue.
+func Incomplete() ReplayFailedOption {
+	return readOption(func(o *readOptions) { o.allowIncomplete = true })
+}
+
+// OnCut makes a list call f if it stops before the end of the queue. f gets the number of messages
+// that were not read.
+func OnCut(f func(unlisted int)) ListOption {
+	return listOption(func(o *listOptions) { o.onCut = f })
+}
+
+// readOptions are the options of one scan, drop or replay.
+type readOptions struct {
+	maxMessages     int         // 0 means no limit
+	shouldStop      func() bool // can be nil
+	dryRun          bool
+	onUnseen        func(string) // can be nil
+	replayTarget    string       // "" means the queue that a message failed in
+	allowIncomplete bool
+
+	choosesAll bool // set by the operation, if its caller has not selected any messages
+}
+
+func newReadOptions[O ReplayFailedOption](options []O) (o readOptions) {
+	for _, option := range options {
+		option.apply(&o)
+	}
+	return o
+}
+
+// takesAll reports whether the operation means to put no message back, so that it may read a queue
+// with a delivery limit.
+func (o readOptions) takesAll() bool {
+	mayLeaveSome := o.dryRun || o.maxMessages != 0 || o.shouldStop != nil
+	return o.choosesAll && !mayLeaveSome
+}
+
+// A readOption can be of each kind but ListOption. The result type of its function decides which.
+type readOption func(*readOptions)
+
+func (f readOption) apply(o *readOptions) { f(o) }
+func (readOption) isReplayOption()        {}
+func (readOption) isDropOption()          {}
+func (readOption) isScanOption()          {}
+
+type listOptions struct {
+	onCut func(unlisted int) // can be nil
+}
+
+type listOption func(*listOptions)
+
+func (f listOption) applyList(o *listOptions) { f(o) }
