@@ -75,7 +75,6 @@ func TestNothingGiven(t *testing.T) {
 	require.ErrorContains(t, c.Healthy(), "is new")
 	for name, call := range map[string]func() error{
 		"Declare": func() error { return l.Declare(testwait.Context(t), nil) },
-		"Verify":  func() error { return l.Verify(testwait.Context(t), nil) },
 		"Bind":    func() error { return l.Bind(testwait.Context(t), nil, "q", "a") },
 		"Unbind":  func() error { return l.Unbind(testwait.Context(t), nil, "q", "a") },
 		"Remove":  func() error { return l.Remove(testwait.Context(t), nil) },

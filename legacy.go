@@ -17,8 +17,8 @@ import (
 // lacks x-queue-leader-locator, and a legacy level also lacks x-delivery-limit. RabbitMQ cannot add
 // arguments to an existing queue, and refuses a declaration with extra arguments.
 //
-// Publishers, consumers and package ops accept legacy queues. Declare, DeclareParking, Verify and
-// Remove return an error instead, because the mismatch makes the broker close their only channel.
+// Publishers, consumers and package ops accept legacy queues. Declare, DeclareParking and Remove
+// return an error instead, because the mismatch makes the broker close their only channel.
 
 // withLegacyQueues returns a copy of the ladder in which all queues are legacy queues.
 func (l *Ladder) withLegacyQueues() *Ladder {

@@ -71,7 +71,7 @@ func TestRemoveLosesNothingThatIsDue(t *testing.T) {
 	assert.ErrorContains(t, err, "ManagementURL")
 	var held *ladder.NotEmptyError
 	require.ErrorAs(t, s.operator.Remove(testwait.Context(t)), &held)
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Verify(testwait.Context(t), ch) })
+	fixture.RequireDeclared(t, s.ladder, fixture.ChannelOn(t, s.conn))
 	require.NoError(t, s.operator.RemoveByForce(testwait.Context(t)))
 }
 
@@ -102,7 +102,7 @@ func TestFaultRemoveDeletesNothingAfterALostConnection(t *testing.T) {
 	proxy.SpoilAt(s.ladder.Level(3))
 	o := s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(through) })
 	require.ErrorIs(t, o.Remove(testwait.Context(t)), ladder.ErrNotConnected)
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Verify(testwait.Context(t), ch) })
+	fixture.RequireDeclared(t, s.ladder, fixture.ChannelOn(t, s.conn))
 	require.NoError(t, s.afterStatistics(o, 0).Remove(testwait.Context(t)), "only the first connection was lost")
 }
 

@@ -36,7 +36,7 @@ func TestDeclareIsRepeatable(t *testing.T) {
 	l, url := fixture.Small(t), brokertest.VHost(t)
 	ch := fixture.Declare(t, l, url)
 	require.NoError(t, l.Declare(testwait.Context(t), ch))
-	require.NoError(t, l.Verify(testwait.Context(t), ch))
+	fixture.RequireDeclared(t, l, ch)
 	requireWorks(t, l, url)
 }
 
@@ -83,24 +83,8 @@ func TestDeclareHealsWhatIsMissing(t *testing.T) {
 		require.NoError(t, object.remove(), object.name)
 	}
 	require.NoError(t, l.Declare(testwait.Context(t), ch))
-	require.NoError(t, l.Verify(testwait.Context(t), ch))
+	fixture.RequireDeclared(t, l, ch)
 	requireWorks(t, l, url)
-}
-
-func TestVerifyNamesWhatIsMissing(t *testing.T) {
-	t.Parallel()
-	l, url := fixture.Small(t), brokertest.VHost(t)
-	err := l.Verify(testwait.Context(t), fixture.OpenChannel(t, url))
-	require.ErrorIs(t, err, ladder.ErrTopologyMissing)
-	assert.ErrorContains(t, err, l.UnroutableExchange())
-
-	ch := fixture.Declare(t, l, url)
-	_, err = ch.QueueDelete(l.Level(4), false, false, false)
-	require.NoError(t, err)
-	err = l.Verify(testwait.Context(t), ch)
-	require.ErrorIs(t, err, ladder.ErrTopologyMissing)
-	assert.ErrorContains(t, err, l.Level(4))
-	assert.ErrorIs(t, l.Verify(testwait.Context(t), fixture.OpenChannel(t, url)), ladder.ErrTopologyMissing, "Verify must not have declared it")
 }
 
 // declareLevel declares the queue of a level with another value of one argument.
@@ -185,24 +169,8 @@ func TestTopologyMismatch(t *testing.T) {
 				assert.Equal(t, amqp.PreconditionFailed, refused.Code)
 			}
 			check(t, c.l.Declare(testwait.Context(t), fixture.OpenChannel(t, url)))
-			// Declare created some objects before the mismatch, such as the parking queue. So
-			// Verify finds the same mismatch.
-			declareAround(t, c.l, url)
-			check(t, c.l.Verify(testwait.Context(t), fixture.OpenChannel(t, url)))
 			check(t, connect(t, c.l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)}))
 		})
-	}
-}
-
-// declareAround declares all of a ladder that the broker accepts.
-func declareAround(t *testing.T, l *ladder.Ladder, url string) {
-	t.Helper()
-	conn := fixture.OpenConnection(t, url)
-	for _, e := range l.Topology().Exchanges {
-		_ = fixture.ChannelOn(t, conn).ExchangeDeclare(e.Name, e.Kind, true, false, e.Internal, false, e.Arguments)
-	}
-	for _, q := range l.Topology().Queues {
-		_, _ = fixture.ChannelOn(t, conn).QueueDeclare(q.Name, true, false, false, false, q.Arguments)
 	}
 }
 
@@ -254,7 +222,7 @@ func TestRemove(t *testing.T) {
 	require.ErrorAs(t, l.Remove(testwait.Context(t), ch), &notEmpty)
 	assert.Equal(t, map[string]int{l.ParkingQueue(): 1}, notEmpty.Messages)
 	assert.ErrorContains(t, notEmpty, l.ParkingQueue())
-	require.NoError(t, l.Verify(testwait.Context(t), ch), "nothing was removed")
+	fixture.RequireDeclared(t, l, ch)
 
 	require.NoError(t, l.Remove(testwait.Context(t), ch, ladder.Force()))
 	fixture.RequireGone(t, l, url)
@@ -303,7 +271,7 @@ func TestRemoveRefusesWhileALevelWaits(t *testing.T) {
 	var notEmpty *ladder.NotEmptyError
 	require.ErrorAs(t, l.Remove(testwait.Context(t), ch), &notEmpty)
 	assert.Equal(t, map[string]int{l.Level(1): 1}, notEmpty.Messages)
-	require.NoError(t, l.Verify(testwait.Context(t), ch), "nothing was removed")
+	fixture.RequireDeclared(t, l, ch)
 }
 
 func TestRemoveRefusesWhatIsNotTheLadders(t *testing.T) {
@@ -328,7 +296,6 @@ func TestTopologyCallsEndWithTheirContext(t *testing.T) {
 	cancel()
 	for name, call := range map[string]func() error{
 		"Declare": func() error { return l.Declare(ended, ch) },
-		"Verify":  func() error { return l.Verify(ended, ch) },
 		"Bind":    func() error { return l.Bind(ended, ch, "work", "work") },
 		"Unbind":  func() error { return l.Unbind(ended, ch, "work", "work") },
 		"Remove":  func() error { return l.Remove(ended, ch) },

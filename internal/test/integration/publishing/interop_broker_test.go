@@ -105,16 +105,15 @@ func TestInteropDeclareInEitherOrder(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ours := func(ch *amqp.Channel) error {
-				return errors.Join(c.ladder.Declare(testwait.Context(t), ch), c.ladder.Verify(testwait.Context(t), ch))
-			}
+			ours := func(ch *amqp.Channel) error { return c.ladder.Declare(testwait.Context(t), ch) }
 			for _, order := range [][]func(*amqp.Channel) error{{c.theirs, ours, c.theirs}, {ours, c.theirs, ours}} {
-				ch := fixture.OpenChannel(t, brokertest.VHost(t))
+				url := brokertest.VHost(t)
+				ch := fixture.OpenChannel(t, url)
 				for _, declare := range order {
 					require.NoError(t, declare(ch))
 				}
 				require.NoError(t, c.ladder.Remove(testwait.Context(t), ch))
-				require.ErrorIs(t, c.ladder.Verify(testwait.Context(t), ch), ladder.ErrTopologyMissing)
+				fixture.RequireGone(t, c.ladder, url)
 			}
 		})
 	}

@@ -116,7 +116,7 @@ func TestDeletedLevelExchangeFailsNoPublish(t *testing.T) {
 		require.Eventually(t, func() bool { return waiting() == 0 }, testwait.Limit, 10*time.Millisecond, "a publish hangs while others go on")
 	}
 	requireUnharmed(t, callers)
-	require.NoError(t, l.Verify(testwait.Context(t), ch))
+	fixture.RequireDeclared(t, l, ch)
 
 	t.Logf("%d parked", fixture.MessagesIn(t, ch, l.ParkingQueue()))
 	stored := fixture.Collect(t, ch, l, l.Level(0), l.Level(1), l.Level(2), l.ParkingQueue())

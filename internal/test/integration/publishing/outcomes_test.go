@@ -123,7 +123,7 @@ func TestActivePublisherHeals(t *testing.T) {
 	}
 	require.NoError(t, l.Remove(testwait.Context(t), ch, opts...))
 	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 30*time.Millisecond, amqp.Publishing{}))
-	require.NoError(t, l.Verify(testwait.Context(t), ch))
+	fixture.RequireDeclared(t, l, ch)
 	fixture.WaitForCount(t, url, l.ParkingQueue(), 1)
 }
 
