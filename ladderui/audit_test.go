@@ -65,7 +65,7 @@ func TestActionsOnQueuesAreNoted(t *testing.T) {
 	paused := a.next()
 	require.Equal(t, []string{"pause", "ann", "maintenance"}, []string{string(paused.Kind), paused.By, paused.Note})
 	require.Contains(t, paused.Filter, "for 4h with ladderui from 127.0.0.1:")
-	a.ask(http.MethodPost, "", doing("pause mailer")) // as in the page of an earlier version
+	a.ask(http.MethodPost, "", doing("pause mailer")) // without a duration
 	require.NotContains(t, a.next().Filter, "for ")
 	_, page := a.ask(http.MethodGet, "queue?name=mailer", nil)
 	require.Regexp(t, `It is paused since [^a-z]+ by ann: maintenance`, plainly(page))

@@ -185,13 +185,7 @@ func (p *confirmPage) parseAction(fingerprint string, t *replayTargets) (action 
 	case len(action.keys) == 0 || fingerprintOf(action.keys) != seen:
 		return action, errors.New("these messages have changed since they were counted, or the form came twice: check them again")
 	case len(p.CheckedKeys) == 0:
-		// A URL from an earlier version of ladderui can have a group ID that matches several
-		// groups.
-		var labels []string
-		for _, g := range p.Groups {
-			labels = append(labels, g.Label)
-		}
-		action.filter = p.Selection.describe(p.Queue, strings.Join(labels, `" or "`))
+		action.filter = p.Selection.describe(p.Queue, p.Groups[0].Label)
 	}
 	if err := checkNote(p.Note); err != nil || p.Verb == verbDrop {
 		return action, err

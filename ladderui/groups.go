@@ -1,9 +1,7 @@
 package ladderui
 
 import (
-	"cmp"
 	"html/template"
-	"strings"
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/overview"
@@ -71,30 +69,5 @@ func newGroupSummary(sorted []overview.Group, messages int, scan ops.Scan, q que
 }
 
 func (s selection) inGroup(m message) bool {
-	switch {
-	case s.Group == "":
-		return true
-	case s.Group[0] == 'g':
-		return s.Group == overview.GroupID(m.Label)
-	}
-	return "g"+s.Group == overview.GroupID(cmp.Or(legacyLabel(m.Reason), m.Label))
-}
-
-// legacyLabel returns the label by which earlier versions grouped a reason. It replaces each word
-// that contains a digit or an @ with "…".
-func legacyLabel(reason string) string {
-	var b strings.Builder
-	for reason != "" {
-		end := strings.IndexAny(reason, " \t\r\n\"'(),;=")
-		if end < 0 {
-			end = len(reason)
-		}
-		if word := reason[:max(end, 1)]; strings.ContainsAny(word, "0123456789@") {
-			b.WriteString("…")
-		} else {
-			b.WriteString(word)
-		}
-		reason = reason[max(end, 1):]
-	}
-	return b.String()
+	return s.Group == "" || s.Group == overview.GroupID(m.Label)
 }

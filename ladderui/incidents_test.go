@@ -198,7 +198,7 @@ func TestReadOnlyForSomeUsers(t *testing.T) {
 		page.sees("read-only", map[string]string{"Findings": "failed-not-empty", "Open": "Back to the messages", "Overview": "Why messages fail"}[link])
 		require.Zero(t, eval[int](page, `document.querySelectorAll("[method=post] button, textarea").length`), link)
 	}
-	_, live := s.ask(http.MethodGet, "waiting?period=hour", nil)
+	_, live := s.ask(http.MethodGet, "waiting?of=overview", nil)
 	require.NotContains(t, live, "Pause")
 	_, form := s.ask(http.MethodGet, "queue?name=mailer", nil)
 	require.NotContains(t, form, "<button")

@@ -14,13 +14,11 @@ var renewedPages = map[string]string{"overview": "", "queue": "queue", "findings
 
 // A notice is the last part of a page, and of each answer of the route "waiting".
 type notice struct {
-	Refresh       template.URL // the address of the page's renewals
-	Err           error        // why a renewal has failed
-	HasNewVersion bool
+	Refresh template.URL // the address of the page's renewals
+	Err     error        // why a renewal has failed
 }
 
-// renewalURL returns the address from which a page renews itself. It is never the page's own
-// address, because a server of an earlier release would answer that by reading queues.
+// renewalURL returns the address from which a page renews itself.
 func renewalURL(r *request, name string) template.URL {
 	for of, page := range renewedPages {
 		if page == name {
@@ -51,12 +49,9 @@ type liveParts struct {
 	Notice      notice
 	Links       []navLink
 	Waiting     waitingSummary
-	Dashboard   *dashboard // only for pages of earlier releases
 }
 
-// serveLiveParts renews the menu and the table of levels. A page of an earlier release sends no
-// parameter "of". If it has a dashboard, it sends "period", and gets the dashboard's parts too.
-// Only such a page needs the attributes data-live and data-cells in overview.html.
+// serveLiveParts renews the menu and the table of levels.
 func (h *handler) serveLiveParts(w http.ResponseWriter, r *request) {
 	waitForExtras := h.startLoadingExtras(r.Context(), optionalDataTimeout)
 	report, err := h.queueCounts(r.Context())
@@ -67,17 +62,8 @@ func (h *handler) serveLiveParts(w http.ResponseWriter, r *request) {
 	}
 	parts := liveParts{
 		Environment: h.environment(),
-		Notice:      notice{HasNewVersion: !r.Form.Has("of")},
 		Links:       h.navLinks(report, waitForExtras()),
 		Waiting:     h.summarizeWaiting(report),
-	}
-	onlyQueue := r.FormValue("name")
-	page := ""
-	if onlyQueue != "" {
-		page = "queue"
-	}
-	if r.Form.Has("period") && h.allowsPage(r, page+"?"+r.Form.Encode()) {
-		parts.Dashboard = h.newDashboard(r, report, waitForExtras, onlyQueue)
 	}
 	_, _ = w.Write(render("live", parts))
 }

@@ -24,10 +24,6 @@ const (
 	verbDrop   = "drop"
 )
 
-// verbsByFormValue also accepts "retry", "send" and "delete", because a browser may still show a
-// form that an earlier version rendered.
-var verbsByFormValue = map[string]string{verbReplay: verbReplay, verbDrop: verbDrop, "retry": verbReplay, "send": verbReplay, "delete": verbDrop}
-
 // A messageAction is a request to replay or drop the messages with the given MessageKeys.
 type messageAction struct {
 	verb string
@@ -44,7 +40,10 @@ type messageAction struct {
 // message.
 func pressedButton(r *request) (verb, scope string) {
 	verb, scope, _ = strings.Cut(r.PostForm.Get("do"), " ")
-	return verbsByFormValue[verb], scope
+	if verb != verbReplay && verb != verbDrop {
+		return "", scope
+	}
+	return verb, scope
 }
 
 // redirectToConfirm returns the URL of the confirmation page, or "" if the pressed button needs no

@@ -107,8 +107,7 @@ type Group struct {
 	hosts, words, keys valueCounter
 }
 
-// GroupID returns a group's ID for URLs. The prefix "g" distinguishes it from the purely
-// hexadecimal IDs of earlier versions, whose links must keep working.
+// GroupID returns a group's ID for URLs.
 func GroupID(label string) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", len(label), label))
 	return "g" + strconv.FormatUint(binary.BigEndian.Uint64(sum[:]), 16)

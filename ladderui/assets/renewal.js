@@ -22,7 +22,6 @@ async function fetchRenewal() {
   const news = fresh.querySelector("#news[data-refresh]");
   if (!news) return { problem: describeForeignAnswer(answer) };
   if (news.textContent) return { problem: news.textContent };
-  if (isRenewedWhole() && !fresh.querySelector("main")) return { problem: "its server runs an older version. Reload the page." };
   return { fresh };
 }
 
