@@ -188,11 +188,8 @@ func (f *ladderFlags) readPEM(file pemFile) ([]byte, error) {
 	if errors.Is(err, errInterrupted) { // a command can connect after it has changed something
 		return nil, fmt.Errorf("interrupted while reading %s", file)
 	}
-	// An unreadable file is a usage error (exit code 2). An unreadable --ca keeps exit code 4,
-	// because existing scripts may rely on that code.
-	isUsageError := file.setting != "--ca" || errors.As(err, new(tooLargeError))
-	if err != nil && isUsageError {
-		err = fmt.Errorf("%w: %s: %w", errUsage, file, err)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %s: %w", errUsage, file, err)
 	}
-	return text, err
+	return text, nil
 }
