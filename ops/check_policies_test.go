@@ -61,18 +61,18 @@ func TestLargeLimitIsAWarningUntilAQueueNearsIt(t *testing.T) {
 			require.Len(t, d.findings, 1, "%s %+v", key, c)
 			require.Equal(t, c.want, d.findings[0].Severity, "%s %+v", key, c)
 			require.Contains(t, d.findings[0].Problem, c.says, "%s %+v", key, c)
-			require.Equal(t, c.says == far, isHeadroomFinding(d.findings[0]), "%s %+v", key, c)
+			require.Equal(t, c.says == far, d.findings[0].Minor, "%s %+v", key, c)
 		}
 	}
 }
 
-// The status shows a finding with this remedy as a note, so another rule's finding would go unseen.
-func TestOnlyTheHeadroomRuleHasItsRemedy(t *testing.T) {
+// The status shows a minor finding as a note, so another rule's finding would go unseen.
+func TestOnlyTheHeadroomRuleIsMinor(t *testing.T) {
 	t.Parallel()
 	for key, rules := range rulesByPolicyKey {
 		for _, r := range rules {
 			isHarmless := strings.Contains(r.effect, "no harm yet")
-			require.Equal(t, isHarmless, r.remedy() == headroomRemedy, "%s: %s", key, r.effect)
+			require.Equal(t, isHarmless, r.severity == minor, "%s: %s", key, r.effect)
 		}
 	}
 }

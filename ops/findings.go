@@ -10,6 +10,9 @@ type Finding struct {
 	Problem string `json:"problem"`
 	// Remedy says what to do.
 	Remedy string `json:"remedy"`
+	// Minor marks a warning that needs no attention yet: a large length limit that the queues are
+	// far below. Hosted brokers give all queues such a limit.
+	Minor bool `json:"minor,omitempty"`
 }
 
 // A Severity tells how bad a finding is.
