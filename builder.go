@@ -51,7 +51,7 @@ func (p *builder) buildAt(ctx context.Context, calledAt time.Time, m Message, op
 	out := p.newOutgoing(fromPublisher, to, calledAt)
 	out.notBefore = m.At
 	out.wholeDelay = o.wholeDelay
-	out.NackIsFinal = o.nackIsFinal
+	out.NackIsFinal = o.relay != nil
 	out.Relay = o.relay
 	switch {
 	case o.slack < 0:

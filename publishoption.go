@@ -20,12 +20,11 @@ type PublishOption interface {
 func WithSlack(slack time.Duration) PublishOption { return slackOption(slack) }
 
 type publishOptions struct {
-	slack       time.Duration
-	slackGiven  bool // if false, Config.Slack applies
-	wholeDelay  bool
-	nackIsFinal bool
-	relay       *confirm.Relay // or nil
-	split       splitOption    // or nil
+	slack      time.Duration
+	slackGiven bool // if false, Config.Slack applies
+	wholeDelay bool
+	relay      *confirm.Relay // or nil
+	split      splitOption    // or nil
 }
 
 type slackOption time.Duration
@@ -51,7 +50,6 @@ func (o splitOption) applyPublish(p publishOptions) publishOptions {
 type relayOption struct{ relay *confirm.Relay }
 
 func (o relayOption) applyPublish(p publishOptions) publishOptions {
-	p.nackIsFinal = true
 	p.relay = o.relay
 	return p
 }

@@ -138,7 +138,6 @@ func TestPermanentAndRetryAfter(t *testing.T) {
 func TestOutcomeRequeuedKeepsItsLabel(t *testing.T) {
 	t.Parallel()
 	assert.EqualValues(t, "returned", ladder.OutcomeRequeued)
-	assert.Equal(t, ladder.OutcomeRequeued, ladder.OutcomeReturned)
 }
 
 func TestAsRetryAfter(t *testing.T) {

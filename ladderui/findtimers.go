@@ -22,7 +22,7 @@ func (h *handler) searchTimers(ctx context.Context, text string, permit permitFu
 	}
 	var tables []timersearch.Table
 	err = h.readForSearch(ctx, func(ctx context.Context) (err error) {
-		tables, err = inside.Of(h.Timers).SearchIn(ctx, h.Timers, h.Database, text, scope)
+		tables, err = inside.Of(h.Timers).Search(ctx, h.Timers, h.Database, text, scope)
 		return err
 	})
 	if err != nil {

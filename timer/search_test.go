@@ -35,7 +35,7 @@ type searchOutcome struct {
 }
 
 func (s *site) trySearch(ctx context.Context, db timer.DB, text string) ([]timersearch.Table, error) {
-	return inside.Of(s.timers).Search(ctx, s.timers, db, text)
+	return inside.Of(s.timers).Search(ctx, s.timers, db, text, nil)
 }
 
 func (s *site) startSearch(ctx context.Context, db timer.DB, text string) <-chan searchOutcome {
@@ -351,7 +351,7 @@ func TestSearchReportsTimersInMemoryAsNotSearched(t *testing.T) {
 	laddertest.Run(t, newLadder(t), func(t *testing.T, b *laddertest.Broker) {
 		t.Helper()
 		timers := timertest.New(t, b, timer.Config{})
-		tables, err := inside.Of(timers).Search(t.Context(), timers, nil, "needle")
+		tables, err := inside.Of(timers).Search(t.Context(), timers, nil, "needle", nil)
 		require.NoError(t, err)
 		require.Len(t, tables, 3)
 		for _, table := range tables {

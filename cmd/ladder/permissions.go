@@ -48,7 +48,7 @@ func (c *permissionsCommand) Run(flags *ladderFlags, stdio streams) error {
 	case c.Role == "publisher":
 		p = ops.PublisherPermissions(l, c.Passive)
 	case c.Role == "operator":
-		p = ops.OperatorPermissionsFor(l, c.Queue)
+		p = ops.OperatorPermissions(l, c.Queue...)
 	case c.Role == "reader":
 		p = ops.JournalReaderPermissions(l)
 	case len(c.Queue) == 0:

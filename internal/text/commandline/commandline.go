@@ -81,6 +81,3 @@ func Migrate(from, to *ladder.Ladder) (command string, ok bool) {
 	}
 	return "`" + command + "`", from.Horizon() <= to.Horizon()
 }
-
-// Quote quotes an argument for a POSIX shell.
-func Quote(argument string) string { return suggest.Quote(argument) }
