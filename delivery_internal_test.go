@@ -23,6 +23,6 @@ func TestOriginNeedsItsDestination(t *testing.T) {
 	}
 	d := parse("order.created")
 	assert.Equal(t, []any{"shop", "order.created", uint8(5)}, []any{d.Exchange, d.RoutingKey, d.Priority})
-	d = parse("invoice") // an earlier version has retried a message with a forwarded header
+	d = parse("invoice") // a waiting retry can have the forwarded header of another message
 	assert.Equal(t, []any{retry.Exchange, retry.Key, uint8(0)}, []any{d.Exchange, d.RoutingKey, d.Priority})
 }

@@ -105,7 +105,7 @@ func TestKeysForAnExchange(t *testing.T) {
 	}
 }
 
-// Slack must not lift a message into a level that reads its key. Ladders of early versions have a
+// Slack must not lift a message into a level that reads its key. Legacy ladders have a
 // chain of exchanges, whose bindings match more keys.
 func TestAcceptedKeysMatchNoLevel(t *testing.T) {
 	t.Parallel()

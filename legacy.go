@@ -11,11 +11,12 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// This file keeps the ladders of early versions of this library working.
+// This file keeps legacy ladders working, because messages wait in them. They have the first
+// stored format, that of commit db53ccf.
 //
-// A legacy queue is a quorum queue that an early version (such as commit db53ccf) declared. It
-// lacks x-queue-leader-locator, and a legacy level also lacks x-delivery-limit. RabbitMQ cannot add
-// arguments to an existing queue, and refuses a declaration with extra arguments.
+// A legacy queue is a quorum queue that lacks x-queue-leader-locator. A legacy level also lacks
+// x-delivery-limit. RabbitMQ cannot add arguments to an existing queue, and refuses a declaration
+// with extra arguments.
 //
 // Publishers, consumers and package ops accept legacy queues. Declare, DeclareParking and Remove
 // return an error instead, because the mismatch makes the broker close their only channel.
@@ -41,8 +42,8 @@ func (l *Ladder) queue(name string, arguments map[string]any) Queue {
 	return Queue{Name: name, Arguments: arguments}
 }
 
-// mayBeLegacyQueue reports whether the mismatch can be due to an argument that early versions of
-// this library did not set.
+// mayBeLegacyQueue reports whether the mismatch can be due to an argument that legacy queues
+// lack.
 func (e *TopologyMismatchError) mayBeLegacyQueue() bool {
 	current := fmt.Sprint(parkingArguments(Quorum)[e.Argument])
 	addedLater := e.Argument == "x-queue-leader-locator" || e.Argument == "x-delivery-limit"
@@ -54,8 +55,8 @@ func (e *TopologyMismatchError) mayBeLegacyQueue() bool {
 // called again with a corrected ladder, so f must be safe to repeat.
 //
 // Once one queue turns out to be legacy, all are assumed to be. A missing level is therefore
-// declared as a legacy queue, which early versions still accept. A missing parking queue gets the
-// current arguments, because it is declared before any legacy queue is found.
+// declared as a legacy queue, like its neighbours. A missing parking queue gets the current
+// arguments, because it is declared before any legacy queue is found.
 func (l *Ladder) withBrokerArguments(ctx context.Context, on *session.Session, f func(*Ladder, *amqp.Channel) error) error {
 	for guess := l; ; {
 		err := on.Do(ctx, func(ch *amqp.Channel) error { return f(guess, ch) })
@@ -73,14 +74,14 @@ func (l *Ladder) withBrokerArguments(ctx context.Context, on *session.Session, f
 	}
 }
 
-// WithBrokerArguments calls f with l and a new channel. If f fails because an early version of this
-// library declared a queue with fewer arguments, f is called again with a matching copy of l.
+// WithBrokerArguments calls f with l and a new channel. If f fails because of a legacy queue, f is
+// called again with a matching copy of l.
 func (internals) WithBrokerArguments(ctx context.Context, l *Ladder, on *session.Session, f func(*Ladder, *amqp.Channel) error) error {
 	return l.withBrokerArguments(ctx, on, f)
 }
 
-// LegacyChain returns a copy of l with the topology of early versions of this library. The queues
-// have fewer arguments, and each level's exchange is bound to the exchange below.
+// LegacyChain returns a copy of l with the topology of a legacy ladder. The queues have fewer
+// arguments, and each level's exchange is bound to the exchange below.
 func (internals) LegacyChain(l *Ladder) *Ladder {
 	c := l.withLegacyQueues()
 	chained := *l.format

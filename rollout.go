@@ -14,8 +14,8 @@ import (
 // A queue's bindings outlive its consumers, so a consumer can get messages for a destination that
 // only an earlier or a later release of its service knows.
 
-// warnIfUnlisted warns of a binding that an earlier release has left behind, or that another kind
-// of consumer has made. Call it for a message from one of the ladder's exchanges.
+// warnIfUnlisted warns of a binding that an earlier release of the service has left behind, or that
+// another kind of consumer has made. Call it for a message from one of the ladder's exchanges.
 func (w *worker) warnIfUnlisted(d *Delivery, origin wire.Origin) {
 	if listed := w.config.Destinations; len(listed) == 0 || slices.Contains(listed, d.Destination) {
 		return

@@ -222,7 +222,7 @@ func (d *diagnosis) checkStreams() {
 		}
 		d.add(severity, DestinationStream, phrase.Queue(name),
 			"It is a stream. A message that a stream cannot hold, such as one with a decimal header, crashes the node's dead-letter workers. "+
-				"This library's Publisher prevents that, but other programs and early versions do not.",
+				"This library's Publisher prevents that, but other programs do not.",
 			"Bind a quorum queue instead, and "+d.unbindStreamRemedy(name)+". Messages without a queue "+unroutable+".")
 	}
 	why := "A known cause is a message that a stream cannot hold, in any virtual host. " +

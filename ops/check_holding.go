@@ -57,7 +57,7 @@ func (d *diagnosis) checkOrphanedHolding() {
 			content = describeCount(n)
 		}
 		d.add(Error, HoldingOrphaned, phrase.Ladder(l.String()),
-			"It was removed except for its holding queues, probably by an older version of ladder. "+content+" that cannot be delivered.",
+			"It was removed except for its holding queues. "+content+" that cannot be delivered.",
 			commandline.CompleteExplicitly("Run `ladder declare`, and `ladder bind` for each destination. Then run `ladder parking replay` for messages that were parked in the meantime.", l))
 	}
 	if d.hasOrphanedHolding() {

@@ -232,8 +232,8 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 		return nil
 	}
 	for i, m := range messages {
-		// A temporary exchange preserves the routing key. Consumers of earlier versions treat the
-		// key as the destination, so use the exchange only if key and destination are equal.
+		// A temporary exchange preserves the routing key. A consumer can take that key for the
+		// destination, so use the exchange only if key and destination are equal.
 		if key := m.Delivery.RoutingKey; m.Target == wire.ToQueue && key == m.Destination && needsReplayExchange(&m) {
 			var err error
 			if messages[i].Exchange, err = p.exchanges.For(ctx, p.limiter.Session(), m.Queue); err != nil {

@@ -52,7 +52,6 @@ func TestFaultLongMigrateWaitsForHoldingQueues(t *testing.T) {
 	assert.Equal(t, "moved 0, kept 0\nold.13x100ms is removed\n", r.out)
 }
 
-// Earlier versions remove a ladder without its holding queues.
 func TestFaultRemoveDeletesLeftoverHoldingQueues(t *testing.T) {
 	t.Parallel()
 	flags, address := at(t)

@@ -12,9 +12,8 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// This file finds flags, variables and settings that have no effect or a surprising effect. They
-// cause warnings instead of errors, so that existing scripts keep working. No warning quotes the
-// value of a flag, because the value can be a password.
+// This file finds flags, variables and settings that have no effect or a surprising effect. No
+// warning quotes the value of a flag, because the value can be a password.
 
 // warnings checks the arguments, the configuration file and the environment.
 func (line *commandLine) warnings(parsed *kong.Context, files configCache) []string {

@@ -45,8 +45,8 @@ type Entries struct {
 	Shared func(destinations []string) (requests []session.Request, others []string)
 }
 
-// A Binder manages the bindings of one queue. Queues are not isolated by default, because earlier
-// versions of this library always bind a queue directly. If the entry queue were bound too, each
+// A Binder manages the bindings of one queue. Queues are not isolated by default, because
+// Ladder.Bind and other libraries bind a queue directly. If the entry queue were bound too, each
 // message would arrive twice.
 type Binder struct {
 	ladder           Ladder
@@ -132,7 +132,7 @@ func (b *Binder) ForgetRefusal() {
 
 // IsolateIfNew isolates a queue that does not exist yet, in two cases: the queue will reject
 // messages when full, or `ladder isolate --all` has been run. Other queues are left alone, so that
-// earlier versions of this library can share them.
+// programs that bind them directly can share them.
 //
 // Call IsolateIfNew before declaring the queue, so that the queue never exists without its marker.
 func (b *Binder) IsolateIfNew(ctx context.Context, on *session.Session, arguments map[string]any) error {

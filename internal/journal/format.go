@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 )
 
-// This file defines the journal's format, which must stay compatible between releases. Each stream
+// This file defines the journal's format, which is stored and must stay readable. Each stream
 // message is a batch of JSON lines: first a Header, and then the notes. Times are Unix
 // milliseconds.
 
@@ -65,9 +65,8 @@ const (
 	// Holding is repeated every HoldingInterval, so that readers notice if the consumer has died.
 	Holding  Kind = "holding"
 	Released Kind = "released"
-	// KeyHolding and KeyReleased are the same for one customer key. They are separate kinds so that
-	// older readers don't report the whole queue as held back. In a KeyHolding note, Count is the
-	// number of further keys that the consumer holds back without recording them.
+	// KeyHolding and KeyReleased are the same for one customer key. In a KeyHolding note, Count is
+	// the number of further keys that the consumer holds back without recording them.
 	KeyHolding  Kind = "key-holding"
 	KeyReleased Kind = "key-released"
 	// An Acted note records an operator's action, and replaces an earlier note with the same Ref.
@@ -105,8 +104,7 @@ type Note struct {
 	// Busy has a consumer's largest busy customer keys, each with the number of its messages that
 	// wait in the ladder. Count is the number of further keys, and MoreWaiting the number of their
 	// messages. Such a note replaces the last one with its Ref, and a note without Busy ends the
-	// series. The kind is Released, which older readers ignore. They would warn about an unknown
-	// kind.
+	// series. These notes have the kind Released.
 	Busy        map[string]int `json:"busy,omitempty"`
 	MoreWaiting int            `json:"more_waiting,omitempty"`
 

@@ -20,8 +20,7 @@ import (
 )
 
 // A Search looks for a text in the failed, parked and stopped messages, in the journal, and in the
-// timers' tables. The command and the page only pass a Search and print its Answer, so that a
-// release freezes little.
+// timers' tables. The command and the page only pass a Search and print its Answer.
 type Search struct {
 	Operator *ops.Operator
 	// Text is an ID, a customer key or any text. White space around it does not count.

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-func TestWordingIsFrozen(t *testing.T) {
+func TestWordingStays(t *testing.T) {
 	t.Parallel()
 	assert.Equal(t, "queue mailer", Queue("mailer"))
 	assert.Equal(t, "exchange events", Exchange("events"))

@@ -28,15 +28,13 @@ const HeaderDeferred = "ladder-deferred"
 // HeaderPass marks the copies that an operator publishes in one pass through the levels, so that
 // the pass recognizes them when it reads them again. Handlers do not see it.
 //
-// In a stopped message, the header has the time of the stop instead. A header of its own would
-// reach handlers after a replay by an earlier version, which removes only this one.
+// In a stopped message, the header has the time of the stop instead.
 const HeaderPass = "ladder-pass"
 
 // SetStopTime records when a message enters a ladder's queue of stopped messages.
 func SetStopTime(headers amqp.Table, at time.Time) { headers[HeaderPass] = at.UnixMilli() }
 
-// StopTime returns the time from [SetStopTime]. Messages that an earlier version has stopped have
-// none.
+// StopTime returns the time from [SetStopTime]. A stopped message can lack that time.
 func StopTime(headers amqp.Table) (at time.Time, ok bool) {
 	ms, ok := headers[HeaderPass].(int64)
 	return time.UnixMilli(ms), ok

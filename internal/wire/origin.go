@@ -10,16 +10,16 @@ import (
 	"github.com/rabbitladder/ladder/internal/table"
 )
 
-// HeaderOrigin is the header that holds an Origin. The name avoids the prefix "ladder-", because
-// older releases of this library drop headers with that prefix when they retry or replay a message.
+// HeaderOrigin is the header that holds an Origin. Stored messages have this name, although it
+// lacks the prefix "ladder-".
 const HeaderOrigin = "ladder.origin"
 
 // An Origin records facts about a message's first delivery, such as the exchange, the routing key
 // and the user. Republishing the message would otherwise lose these facts.
 type Origin struct {
 	// Destination must match the message's destination, or ParseOrigin ignores the origin as forged
-	// or copied from another message. The check is needed because older releases of this library
-	// pass HeaderOrigin on unchecked. They do always set the message's true destination.
+	// or copied from another message. Waiting retries and failed messages can have such an origin,
+	// but always have their true destination.
 	Destination string
 	// Routed is true if the message came from an ordinary exchange, outside any ladder.
 	Routed               bool

@@ -11,8 +11,7 @@ import (
 
 // This file handles concurrent readers of one queue. A reader's unacknowledged messages are
 // invisible to other readers, so each reader waits for the others, and is incomplete if that times
-// out. A lock would need more permissions and block an urgent drop, and earlier versions of this
-// library would ignore it.
+// out. A lock would need more permissions and block an urgent drop.
 
 // ContentionTimeout is how long a reader of a whole queue waits for another reader.
 const ContentionTimeout = 5 * time.Second

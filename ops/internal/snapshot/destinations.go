@@ -94,8 +94,8 @@ func (s *Snapshot) DeliveryBindings(l *ladder.Ladder) (all []DeliveryBinding) {
 
 // UnisolatedQueues returns the sorted names of the queues that get messages without an entry queue
 // in between. If a queue has an entry queue, a direct binding for retries does not count, because
-// that binding only serves earlier versions of this library. A queue behind the shared entry queue
-// gets its own entry queue at its first retry.
+// new retries use the entry queue. A queue behind the shared entry queue gets its own entry queue
+// at its first retry.
 func UnisolatedQueues(l *ladder.Ladder, s *Snapshot) (queues []string) {
 	exchanges := map[string]bool{}
 	shared := s.BehindSharedEntry(l)

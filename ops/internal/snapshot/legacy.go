@@ -8,9 +8,9 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// This file recognizes ladders that early versions of this library have declared.
+// This file recognizes legacy ladders, which legacy.go of the root package describes.
 
-// legacyDefaultLevels is the default number of levels in early versions of this library.
+// legacyDefaultLevels is the number of levels that most legacy ladders have.
 const legacyDefaultLevels = 20
 
 // findLegacySibling checks for a ladder with our configuration but legacyDefaultLevels levels. AMQP
@@ -32,8 +32,8 @@ func findLegacySibling(ctx context.Context, client *broker.Client, sess *session
 	}
 }
 
-// legacyQueues returns the ladder's queues whose arguments match early versions of this library but
-// not the current version.
+// legacyQueues returns the ladder's queues whose arguments are those of a legacy queue, and differ
+// from those of a new ladder.
 func legacyQueues(l *ladder.Ladder, s *Snapshot) (names []string) {
 	matches := func(want ladder.Queue) bool {
 		return len(broker.CompareArguments(broker.WithoutType(want.Arguments), broker.WithoutType(s.Queue[want.Name].Arguments))) == 0

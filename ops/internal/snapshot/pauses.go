@@ -12,8 +12,8 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// A Pause describes a queue whose consumers an operator has paused. If an earlier version of this
-// library set the pause, only Queue is filled.
+// A Pause describes a queue whose consumers an operator has paused. If the pause's marker has no
+// arguments, only Queue is filled.
 type Pause struct {
 	Queue        management.Queue // has no Name if the queue does not exist
 	Since, Until time.Time        // Until is zero if the pause has no end

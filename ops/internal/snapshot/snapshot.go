@@ -27,7 +27,7 @@ type Snapshot struct {
 	Queue    map[string]management.Queue     // by name
 	Quorum   map[string]management.Queue     // by name: only the current leaders and members
 	Bindings map[string][]management.Binding // by source exchange
-	Legacy   []string                        // queues with the arguments of early versions of this library
+	Legacy   []string                        // queues with fewer arguments; see legacy.go
 
 	Broker       Broker
 	Policies     Policies

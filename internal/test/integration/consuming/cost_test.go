@@ -88,7 +88,7 @@ func TestPublisherStartsInADozenRoundTrips(t *testing.T) {
 			assert.Equal(t, refusals, cost.Refusals)
 		}
 	})
-	t.Run("ladder of an early version", func(t *testing.T) {
+	t.Run("legacy ladder", func(t *testing.T) {
 		t.Parallel()
 		l, url := fixture.MustLadder(t, ladder.Config{Levels: 2, Unit: unit}), brokertest.VHost(t)
 		fixture.Declare(t, fixture.Internals.LegacyChain(l), url)

@@ -199,7 +199,7 @@ func TestSubscriberJoinsWhileTheLastOneLeaves(t *testing.T) {
 	assert.Zero(t, fixture.MessageCount(t, url, l.ParkingQueue()))
 }
 
-// An earlier version binds the same queue directly, before and after the consumer has started.
+// Another program binds the same queue directly, before and after the consumer has started.
 func TestConsumerRemovesTheDirectBindingOfAShortLivedQueue(t *testing.T) {
 	t.Parallel()
 	l, url := twoLevels(t), brokertest.VHost(t)

@@ -83,7 +83,6 @@ func TestLegacyLadderWorks(t *testing.T) {
 	}
 }
 
-// The early version must still be able to declare its ladder after a repair.
 func TestLegacyLadderIsRepairedInKind(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())

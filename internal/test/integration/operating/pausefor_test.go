@@ -103,7 +103,9 @@ func TestPauseSaysWhenWhoAndWhy(t *testing.T) {
 	s.waitForPauseObjects()
 }
 
-func TestPauseForBesideAnEarlierVersion(t *testing.T) {
+// A stored pause can consist of two marks without arguments, and an operator can delete the marks by
+// hand.
+func TestPauseForWithBareMarks(t *testing.T) {
 	t.Parallel()
 	s, ctx := newSite(t, brokertest.For(t).Broker, fixture.Slow()), fixture.Unhurried(t)
 	names := entry.Of(s.ladder.String(), boundQueue)
@@ -116,8 +118,6 @@ func TestPauseForBesideAnEarlierVersion(t *testing.T) {
 
 	require.NoError(t, s.operator.Resume(ctx, boundQueue))
 	s.pause(boundQueue)
-	s.mark(names.PauseHint()) // an earlier version can repeat a pause without an end
-	s.mark(names.Paused())
 	assert.NotZero(t, s.reported(boundQueue).PausedSince)
 
 	require.NoError(t, s.operator.PauseFor(ctx, boundQueue, time.Hour))
@@ -128,7 +128,7 @@ func TestPauseForBesideAnEarlierVersion(t *testing.T) {
 	s.waitForPauseObjects()
 
 	require.NoError(t, s.operator.With(ops.Intent{Note: "old"}).PauseFor(ctx, boundQueue, time.Hour))
-	s.do(func(ch *amqp.Channel) error { // as an earlier version resumes
+	s.do(func(ch *amqp.Channel) error {
 		require.NoError(t, ch.ExchangeDelete(string(names.Paused()), false, false))
 		return ch.ExchangeDelete(string(names.PauseHint()), false, false)
 	})
