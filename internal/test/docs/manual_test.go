@@ -54,12 +54,12 @@ func TestFirstPagesHideTheInside(t *testing.T) {
 	}
 }
 
-// The manual describes today's product. Only the steps of an upgrade speak of earlier ones.
-func TestOnlyUpgradeSpeaksOfEarlierVersions(t *testing.T) {
+// The manual describes today's product. Only the changelog speaks of earlier ones.
+func TestOnlyTheChangelogSpeaksOfEarlierVersions(t *testing.T) {
 	t.Parallel()
 	earlier := regexp.MustCompile(`(?i)\b(old|older|early|earlier)\s+(command|relay|versions?\s+of\s+(ladder|this))`)
 	for name, document := range files(t, ".md") {
-		if name != "docs/reference/upgrade.md" {
+		if name != "CHANGELOG.md" {
 			assert.Empty(t, earlier.FindAllString(document, -1), name)
 		}
 	}
@@ -82,7 +82,9 @@ func TestDocumentsUseNamesOfTheCode(t *testing.T) {
 	foreign := map[string]bool{ // of PostgreSQL, pgx, NServiceBus and watermill-amqp
 		"DateStyle": true, "PrepareConn": true, "TimeSent": true, "DelayInSeconds": true, "GenerateQueueNameTopicNameWithSuffix": true,
 	}
-	for name, document := range files(t, ".md") {
+	documents := files(t, ".md")
+	delete(documents, "CHANGELOG.md") // it also names what has been deleted
+	for name, document := range documents {
 		for _, found := range goName.FindAllStringSubmatch(document, -1) {
 			for part := range strings.SplitSeq(found[1], ".") {
 				assert.True(t, known[part] || foreign[found[1]], "%s names %s, which is not in the code", name, found[1])
