@@ -1,7 +1,6 @@
 package compat
 
 import (
-	"cmp"
 	"encoding/json"
 	"net/url"
 	"os"
@@ -13,6 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 )
+
+const module = "github.com/rabbitladder/ladder"
 
 // compiling lets one go command run at a time. Several at once would each compile the packages that
 // the build cache still lacks.
@@ -31,15 +32,13 @@ func (tr tree) goFlags(t *testing.T) []string {
 	if tr.unoptimized {
 		unoptimized = module + "/..."
 	}
-	return []string{"-buildvcs=false", "-overlay=" + file, "-ldflags=-s -w", withoutOptimization(unoptimized)}
+	// With -e, the compiler reports all errors and not only ten.
+	return []string{"-buildvcs=false", "-overlay=" + file, "-ldflags=-s -w", "-gcflags=" + unoptimized + "=-N -l -e -dwarf=false"}
 }
-
-// withoutOptimization returns the flag that turns off optimization for the packages of a pattern.
-func withoutOptimization(pattern string) string { return "-gcflags=" + pattern + "=-N -l -dwarf=false" }
 
 // goEnv returns the variables for the go command. GOGC saves the compiler and the linker time.
 func (tr tree) goEnv() []string {
-	return []string{"GOWORK=" + cmp.Or(tr.workspace, tr.path("go.work")), "GOGC=400"}
+	return []string{"GOWORK=" + tr.path("go.work"), "GOGC=400"}
 }
 
 // runGo runs a subcommand of go in the tree, and returns its output.
@@ -50,15 +49,10 @@ func (tr tree) runGo(t *testing.T, verb string, args ...string) (string, error) 
 	return execute(t.Context(), tr.dir, tr.goEnv(), "go", slices.Concat([]string{verb}, tr.goFlags(t), args)...)
 }
 
-func (tr tree) withGrammar(t *testing.T) tree {
-	t.Helper()
-	return tr.withTestdata(t, "cmd/ladder", "grammar")
-}
-
 // command builds the tree's ladder command and returns its path.
 func (tr tree) command(t *testing.T) string {
 	t.Helper()
-	return tr.withGrammar(t).build(t, "cmd/ladder")
+	return tr.withTestdata(t, "cmd/ladder", "grammar").build(t, "cmd/ladder")
 }
 
 // program builds testdata/name against the tree and returns its path. A subdirectory, such as

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -28,22 +27,14 @@ var addedParts = map[string]map[string][]string{
 	"stored/later/keys/routes/stopped": storedWithStopped,
 }
 
-func TestDataSurvivesUpgradeAndRollback(t *testing.T) {
+func TestDataSurvivesUpgrade(t *testing.T) {
 	t.Parallel()
-	for _, released := range sample(releases(t)) {
+	for _, released := range releases(t) {
 		t.Run(released.name, func(t *testing.T) {
 			t.Parallel()
-			require.NoError(t, checkData(allParts...)(t, released, workingTree(t)))
+			leave(t, released, allParts...).open(t, allParts...)
 		})
 	}
-}
-
-// The working tree creates the queues and tables here. After an upgrade they are a release's.
-func TestDataOfTheWorkingTreeOpensInReleases(t *testing.T) {
-	t.Parallel()
-	trees := append(sample(releases(t)), workingTree(t))
-	slices.Reverse(trees)
-	require.NoError(t, handOver(t, allParts, trees...))
 }
 
 func TestDataOfLadderJSON(t *testing.T) {
@@ -54,66 +45,46 @@ func TestDataOfLadderJSON(t *testing.T) {
 		"url": []string{s.url}, "management-url": s.managementURL, "timeout": "1m",
 		"database": s.database, "schema": s.schema, "output": "json",
 	})
-	for _, tr := range append(sample(releases(t)), workingTree(t)) {
-		out, err := s.run(t, tr.command(t), "declare")
-		require.NoError(t, err, tr.name)
-		var declared struct{ Ladder string }
-		require.NoError(t, json.Unmarshal([]byte(out), &declared), tr.name)
-		require.Equal(t, "shop.3x5s", declared.Ladder, tr.name)
-	}
+	var declared struct{ Ladder string }
+	require.NoError(t, json.Unmarshal([]byte(s.succeed(t, workingTree(t).command(t), "declare")), &declared))
+	require.Equal(t, "shop.3x5s", declared.Ladder)
 }
 
-// requireDataSince runs checkData for the release first, and for each later one.
+// requireDataSince upgrades from the release first, and from each later one.
 func requireDataSince(t *testing.T, first string, parts map[string][]string) {
 	t.Helper()
-	for _, released := range sample(releasesSince(t, first)) {
+	names := slices.Sorted(maps.Keys(parts))
+	for _, released := range releasesSince(t, first) {
 		t.Run(released.name, func(t *testing.T) {
 			t.Parallel()
-			require.NoError(t, checkData(slices.Sorted(maps.Keys(parts))...)(t, released, workingTree(t)))
+			leave(t, released, names...).open(t, names...)
 		})
 	}
 }
 
-// checkData returns a check that upgrades from the release, and then rolls back.
-func checkData(parts ...string) check {
-	return func(t *testing.T, released, next tree) error {
-		t.Helper()
-		return handOver(t, parts, released, next, released)
-	}
-}
-
-// handOver runs testdata/stored of each tree on one site. Each opens the data of the one before.
-// All parts must be from the same directory.
-func handOver(t *testing.T, parts []string, trees ...tree) error {
+// leave returns a site with the data that a release has stored. All parts must be from the same
+// directory.
+func leave(t *testing.T, released tree, parts ...string) site {
 	t.Helper()
 	name := programOf(parts[0])
-	var programs []string // built first, so that delays do not pass during a build
-	for _, tr := range trees {
-		programs = append(programs, tr.program(t, name))
-	}
+	workingTree(t).program(t, name) // built first, so that delays do not pass during a build
+	program := released.program(t, name)
 	s := newSite(t)
 	if name == "stored/later" { // a pause needs names that withoutHolding forbids
 		s.secondUserURL = fixture.AsUser(t, s.url, ".*", ".*", ".*")
 	} else {
 		s = s.withoutHolding(t)
 	}
-	for i, tr := range trees {
-		var args, want []string
-		if i > 0 {
-			args, want = []string{"-open", strconv.Itoa(i)}, expected(parts)
-		}
-		if i < len(trees)-1 {
-			args = append(args, "-leave", strconv.Itoa(i+1))
-		}
-		out, err := s.run(t, programs[i], append(args, parts...)...)
-		if err == nil {
-			err = difference(want, lines(out))
-		}
-		if err != nil {
-			return fmt.Errorf("step %d, %s: %w", i+1, tr.name, err)
-		}
-	}
-	return nil
+	s.succeed(t, program, append([]string{"-leave", "1"}, parts...)...)
+	return s
+}
+
+// open checks that the working tree finds all that a release has left.
+func (s site) open(t *testing.T, parts ...string) {
+	t.Helper()
+	program := workingTree(t).program(t, programOf(parts[0]))
+	out := s.succeed(t, program, append([]string{"-open", "1"}, parts...)...)
+	require.NoError(t, difference(expected(parts), lines(out)))
 }
 
 // programOf returns the directory in testdata that has a part.

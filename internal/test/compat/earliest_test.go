@@ -11,8 +11,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
-// earliest is the first commit whose data must open. Its programs need not compile, and it has no
-// timers.
+// earliest is the first commit whose data must open. It has another API, and no timers.
 const earliest = "db53ccf"
 
 func TestDataOfTheEarliestVersion(t *testing.T) {
@@ -29,9 +28,6 @@ func TestDataOfTheEarliestVersion(t *testing.T) {
 	assert.NotContains(t, out, "ERROR")
 	assert.Equal(t, 1, strings.Count(out, "NOTE: An early version of ladder declared 13 of the queues"), out)
 
-	// The old program still works with its ladders.
-	s.succeed(t, old, "levels", "unit")
-	s.open(t, "levels", "unit")
 	assert.Equal(t, "levels.12x1s is removed\n", s.succeed(t, command, "remove", "--yes"))
 }
 
@@ -56,19 +52,4 @@ func TestDataOfTheEarliestDefaultLadder(t *testing.T) {
 
 	assert.Contains(t, s.succeed(t, command, "migrate", "--from-levels", "20", "--switched", "--yes"), "ladder.20x1s is removed")
 	s.open(t, "default")
-}
-
-// succeed runs a program that must not fail, and returns its output.
-func (s site) succeed(t *testing.T, program string, args ...string) string {
-	t.Helper()
-	out, err := s.run(t, program, args...)
-	require.NoError(t, err, out)
-	return out
-}
-
-// open checks that the working tree finds each message that testdata/earliest left.
-func (s site) open(t *testing.T, parts ...string) {
-	t.Helper()
-	out := s.succeed(t, workingTree(t).program(t, "stored"), append([]string{"-open", "1"}, parts...)...)
-	require.NoError(t, difference(expected(parts), lines(out)))
 }

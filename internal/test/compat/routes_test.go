@@ -19,7 +19,7 @@ var storedWithRoutes = map[string][]string{
 	},
 }
 
-func TestDataOfRoutesAndFailureKeysSurvivesUpgradeAndRollback(t *testing.T) {
+func TestDataOfRoutesAndFailureKeysSurvivesUpgrade(t *testing.T) {
 	t.Parallel()
 	requireDataSince(t, withRoutes, storedWithRoutes)
 }

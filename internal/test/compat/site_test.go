@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
@@ -52,6 +54,14 @@ func (s site) run(t *testing.T, program string, args ...string) (string, error) 
 	return execute(ctx, s.dir, s.environment(), program, args...)
 }
 
+// succeed runs a program that must not fail, and returns its output.
+func (s site) succeed(t *testing.T, program string, args ...string) string {
+	t.Helper()
+	out, err := s.run(t, program, args...)
+	require.NoError(t, err, out)
+	return out
+}
+
 func (s site) environment() []string {
 	return []string{
 		"LADDER_AMQP_URL=" + s.url, "LADDER_MANAGEMENT_URL=" + s.managementURL,
@@ -65,4 +75,18 @@ func (s site) configure(t *testing.T, values map[string]any) {
 	text, err := json.Marshal(values)
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(s.dir, "ladder.json"), text, 0o600))
+}
+
+// withoutHolding returns the site with a user who may not use holding queues. Its messages wait in
+// the levels, where a program can read them.
+func (s site) withoutHolding(t *testing.T) site {
+	t.Helper()
+	broker := brokertest.For(t).Broker
+	uri, err := amqp.ParseURI(s.url)
+	require.NoError(t, err)
+	const allowed = `^(?!.*\.(hold-|echo))`
+	require.NoError(t, broker.AddUser(testwait.Context(t), s.schema, "secret", uri.Vhost, allowed, allowed, allowed))
+	t.Cleanup(func() { assert.NoError(t, broker.DeleteUser(context.Background(), s.schema)) })
+	s.url = broker.UserURL(s.schema, "secret", uri.Vhost)
+	return s
 }

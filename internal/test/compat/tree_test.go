@@ -1,7 +1,6 @@
 package compat
 
 import (
-	"cmp"
 	"io/fs"
 	"maps"
 	"os"
@@ -19,8 +18,6 @@ type tree struct {
 	dir  string
 	// overlay maps absolute paths in dir to the files that take their place, as for go build.
 	overlay map[string]string
-	// workspace is the path of a go.work file to use instead of the one in dir, or empty.
-	workspace string
 	// unoptimized saves the compiler a third of its time, in a tree that shares few compiled packages
 	// with other builds.
 	unoptimized bool
@@ -36,16 +33,24 @@ func workingTree(t *testing.T) tree {
 // releases returns the released trees, oldest first.
 func releases(t *testing.T) []tree {
 	t.Helper()
-	text, err := os.ReadFile("released")
-	require.NoError(t, err)
 	var all []tree
-	for _, line := range lines(string(text)) {
-		line, _, _ = strings.Cut(line, "#")
-		if commit := strings.TrimSpace(line); commit != "" {
-			all = append(all, treeOf(t, commit))
-		}
+	for _, commit := range entries(t, "released") {
+		all = append(all, treeOf(t, commit))
 	}
 	require.NotEmpty(t, all, "internal/test/compat/released names no commit")
+	return all
+}
+
+// entries returns the lines of a file, without indentation, comments and empty lines.
+func entries(t *testing.T, file string) (all []string) {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	require.NoError(t, err)
+	for line := range strings.Lines(string(text)) {
+		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
+			all = append(all, line)
+		}
+	}
 	return all
 }
 
@@ -58,39 +63,10 @@ func releasesSince(t *testing.T, first string) []tree {
 	return all[i:]
 }
 
-// sample returns the releases for a loop: all, or with -short the oldest and the two newest.
-func sample(all []tree) []tree {
-	if !testing.Short() || len(all) <= 3 {
-		return all
-	}
-	return slices.Concat(all[:1], all[len(all)-2:])
-}
-
 func lastRelease(t *testing.T) tree {
 	t.Helper()
 	all := releases(t)
 	return all[len(all)-1]
-}
-
-// mainBefore returns the tree of main that the present work began with, if the clone knows it.
-// Programs can be written against any commit of main, not only against releases.
-func mainBefore(t *testing.T) []tree {
-	t.Helper()
-	base, err := execute(t.Context(), "", nil, "git", "merge-base", "HEAD", "origin/main")
-	if err != nil {
-		t.Log("comparing with releases only:", err)
-		return nil
-	}
-	base = strings.TrimSpace(base)
-	if _, err := execute(t.Context(), "", nil, "git", "diff", "--quiet", base); err == nil {
-		return nil // nothing has changed
-	}
-	before := treeOf(t, base)
-	if slices.ContainsFunc(releases(t), func(tr tree) bool { return tr.dir == before.dir }) {
-		return nil
-	}
-	before.name = "main" // its binaries replace those of the last such tree
-	return []tree{before}
 }
 
 // treeOf returns the tree of a commit or tag. Its directory is the same in each run, because Go's
@@ -126,11 +102,15 @@ func extract(t *testing.T, commit, dir string) {
 
 func (tr tree) path(file string) string { return filepath.Join(tr.dir, file) }
 
-// read returns the file with an absolute path, or its replacement.
-func (tr tree) read(path string) ([]byte, error) { return os.ReadFile(cmp.Or(tr.overlay[path], path)) }
+func (tr tree) read(t *testing.T, file string) string {
+	t.Helper()
+	text, err := os.ReadFile(tr.path(file))
+	require.NoError(t, err)
+	return string(text)
+}
 
-// files returns the relative paths for which match returns true. It skips hidden directories.
-func (tr tree) files(t *testing.T, match func(file string) bool) (files []string) {
+// goFiles returns the relative paths of the Go files. It skips hidden directories.
+func (tr tree) goFiles(t *testing.T) (files []string) {
 	t.Helper()
 	require.NoError(t, fs.WalkDir(os.DirFS(tr.dir), ".", func(file string, entry fs.DirEntry, err error) error {
 		switch {
@@ -138,7 +118,7 @@ func (tr tree) files(t *testing.T, match func(file string) bool) (files []string
 			return err
 		case entry.IsDir() && file != "." && strings.HasPrefix(entry.Name(), "."):
 			return fs.SkipDir
-		case !entry.IsDir() && match(file):
+		case !entry.IsDir() && filepath.Ext(file) == ".go":
 			files = append(files, file)
 		}
 		return nil

@@ -1,5 +1,5 @@
 // Command beside publishes a message, and consumes it and one from another program. Each fails
-// once. The command prints a line for each attempt. It must compile with every release.
+// once. The command prints a line for each attempt. It must compile with the last release.
 package main
 
 import (

@@ -8,8 +8,8 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// This file is compiled into each version of the command. `ladder compat-grammar` then prints one
-// fact per line. The text of --help would lack aliases, hidden flags and some defaults.
+// This file is compiled into each version of the command. `ladder compat-grammar` then prints a
+// line for each thing that users can type. The text of --help would lack aliases and hidden flags.
 func init() {
 	if slices.Equal(os.Args[1:], []string{"compat-grammar"}) {
 		compatCommand("ladder", kong.Must(&commandLine{}).Model.Node)
@@ -18,7 +18,7 @@ func init() {
 }
 
 func compatCommand(command string, node *kong.Node) {
-	fmt.Println(command)
+	fmt.Println("command", command)
 	for _, flag := range node.Flags {
 		for _, name := range append([]string{flag.Name}, flag.Aliases...) {
 			compatValue(command, "--"+name, flag.Value)
@@ -35,22 +35,20 @@ func compatCommand(command string, node *kong.Node) {
 }
 
 func compatValue(command, name string, value *kong.Value) {
-	state := func(holds bool, fact string) {
-		if holds {
-			fmt.Printf("%s: %s %s\n", command, name, fact)
-		}
+	prefix := "flag " + command + " " + name
+	fmt.Println(prefix)
+	if value.Tag.Short != 0 {
+		fmt.Printf("%s as -%c\n", prefix, value.Tag.Short)
 	}
-	state(value.IsBool(), "is a switch")
-	state(!value.IsBool(), "takes a value")
-	state(value.IsCumulative(), "can be repeated")
-	state(value.Required, "is required")
-	state(!value.Required, fmt.Sprintf("defaults to %q", value.Default))
-	state(value.Tag.Short != 0, "is also -"+string(value.Tag.Short))
-	state(value.Tag.Negatable != "", "can be negated")
-	for _, choice := range value.EnumSlice() {
-		state(choice != "", "accepts "+choice)
+	if value.Tag.Negatable != "" {
+		fmt.Println(prefix, "negated")
 	}
 	for _, variable := range value.Tag.Envs {
-		state(true, "reads $"+variable)
+		fmt.Printf("%s from $%s\n", prefix, variable)
+	}
+	for _, choice := range value.EnumSlice() {
+		if choice != "" {
+			fmt.Printf("%s=%s\n", prefix, choice)
+		}
 	}
 }

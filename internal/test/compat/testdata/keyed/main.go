@@ -1,6 +1,6 @@
 // Command keyed consumes a queue with customer keys until its input ends. A message's key is the
 // first word of its body, and the key "down" is unavailable for five seconds from its first call.
-// The command prints a line for each handled message. It must compile with 14401577 and each later
+// The command prints a line for each handled message. It must compile with d8fc0df2 and each later
 // release.
 package main
 
@@ -24,7 +24,7 @@ func main() {
 		defer stop()
 		_, _ = io.Copy(io.Discard, os.Stdin)
 	}()
-	l, err := ladder.New(ladder.Config{Levels: 4})
+	l, err := ladder.New(ladder.Config{Levels: 4, Journal: true})
 	check(err)
 	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
 		Connection: &ladder.Connection{URLs: []string{os.Getenv("LADDER_AMQP_URL")}},
@@ -39,10 +39,6 @@ func main() {
 }
 
 func keyOf(d *ladder.Delivery) string {
-	if d.Headers["ladder-deferred"] != nil {
-		_, stored := d.Headers[ladder.HeaderFailureKey]
-		fmt.Println("note: a deferred message has its key:", stored)
-	}
 	key, _, _ := strings.Cut(string(d.Body), " ")
 	return key
 }

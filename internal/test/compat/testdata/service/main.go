@@ -1,5 +1,5 @@
 // Command service consumes a queue until its input ends. Each message fails twice. The command
-// prints a line for each attempt. It must compile with every release.
+// prints a line for each attempt. It must compile with the last release.
 package main
 
 import (
@@ -14,19 +14,13 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// The directory later changes these.
-var (
-	config = ladder.Config{Levels: 4}
-	damage = func(*ladder.Delivery) string { return "" }
-)
-
 func main() {
 	ctx, stop := context.WithCancel(context.Background())
 	go func() {
 		defer stop()
 		_, _ = io.Copy(io.Discard, os.Stdin)
 	}()
-	l, err := ladder.New(config)
+	l, err := ladder.New(ladder.Config{Levels: 4, Journal: true})
 	check(err)
 	consumer, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
 		Connection: &ladder.Connection{URLs: []string{os.Getenv("LADDER_AMQP_URL")}},
@@ -44,6 +38,15 @@ func main() {
 		}
 		return nil
 	}))
+}
+
+// damage returns a remark if an order has lost its origin.
+func damage(d *ladder.Delivery) string {
+	hasOrigin := d.Exchange == "amq.topic" && d.RoutingKey == "order.created" && d.UserId != ""
+	if d.Destination == "welcome" || hasOrigin {
+		return ""
+	}
+	return fmt.Sprintf(", DAMAGED: exchange %q, key %q, user %q", d.Exchange, d.RoutingKey, d.UserId)
 }
 
 func check(err error) {

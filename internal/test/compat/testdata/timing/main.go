@@ -1,6 +1,6 @@
 // Command timing schedules, cancels, relays and consumes timers until its input ends. It prints a
 // line for each timer that it has scheduled, and for each message, and it prints its log. It must
-// compile with every release.
+// compile with the last release.
 package main
 
 import (
