@@ -16,17 +16,23 @@ import (
 
 const (
 	modulePath = "github.com/rabbitladder/ladder"
-	version    = "v0.999.0" // no real release has it, so no cache or proxy does
+	// No real release has these versions, so no cache or proxy does.
+	version     = "v0.999.0"
+	nextVersion = "v0.999.1"
 )
 
+// siblings are the published modules beside the root.
+var siblings = []string{"cmd/ladder", "ladderotel", "ladderui", "ladderwatermill", "timer"}
+
 // TestFaultLongInstall tries a release and then makes it, in a copy of the repository. It installs
-// both with the variables that the script prints.
+// both with the variables that the script prints, and upgrades to a second trial.
 func TestFaultLongInstall(t *testing.T) {
 	testserver.Slow(t)
 	clone, origin := releasable(t)
 	commit, before := shell(t, clone, "git rev-parse HEAD"), stateOf(t, clone)
 
-	tried := shell(t, clone, `scripts/release "$@"`, version, t.TempDir())
+	proxy := t.TempDir()
+	tried := shell(t, clone, `scripts/release "$@"`, version, proxy)
 	require.Equal(t, before, stateOf(t, clone), "a trial changes nothing")
 
 	made := shell(t, clone, `scripts/release "$@"`, version)
@@ -34,14 +40,18 @@ func TestFaultLongInstall(t *testing.T) {
 	first, second, _ := strings.Cut(printed(t, made, "git push"), "\n")
 	shell(t, clone, first)
 	assert.Equal(t, version, shell(t, origin, "git tag"), "GitHub starts no workflow for a push of more than three tags")
+	buildAtTag(t, origin) // the first push starts the workflow
 	shell(t, clone, second)
 	tags := []string{version}
-	for _, module := range []string{"cmd/ladder", "ladderotel", "ladderui", "ladderwatermill", "timer"} {
+	for _, module := range siblings {
 		tags = append(tags, module+"/"+version)
 	}
 	assert.ElementsMatch(t, tags, strings.Fields(shell(t, origin, "git tag")))
-	assert.Equal(t, commit, shell(t, origin, "git rev-parse "+version))
-	assert.Equal(t, "1\t0\tinternal/test/compat/released", shell(t, origin, "git diff --numstat "+commit+" trunk"))
+	assert.Equal(t, commit, shell(t, origin, "git rev-parse "+version+"~"))
+	assert.Contains(t, shell(t, origin, "git describe --tags --match 'v*' trunk"), version)
+	changed := shell(t, origin, "git diff --name-only "+commit+" trunk")
+	assert.Equal(t, "internal/test/compat/breaks\ninternal/test/compat/released", changed)
+	assert.Regexp(t, `^(#.*\n?)+$`, shell(t, origin, "git show trunk:internal/test/compat/breaks"), "only comments stay")
 	assert.Equal(t, commit, shell(t, origin, "git show trunk:internal/test/compat/released | tail -n 1"))
 	refused(t, clone, "exists already", version)
 
@@ -49,6 +59,9 @@ func TestFaultLongInstall(t *testing.T) {
 	fromProxy := install(t, printed(t, tried, "export"), cache)
 	fromGit := install(t, strings.ReplaceAll(printed(t, made, "export"), clone, origin), cache)
 	assert.Equal(t, fromProxy, fromGit, "the trial has the checksums of the release")
+
+	shell(t, clone, `scripts/release "$@"`, nextVersion, proxy)
+	upgrade(t, printed(t, tried, "export"), cache)
 	assert.NoDirExists(t, filepath.Join(shell(t, clone, "go env GOMODCACHE"), modulePath+"@"+version))
 }
 
@@ -116,8 +129,38 @@ func releasable(t *testing.T) (clone, origin string) {
 		git checkout -- .
 		git show :CHANGELOG.md | grep -v 'not published yet' >CHANGELOG.md
 		echo "## [${3#v}]" >>CHANGELOG.md
+		echo 'name ladder: Gone: removed' >>internal/test/compat/breaks
 		git commit --all --message Prepare`, origin, shell(t, root, "pwd"), version)
 	return clone, origin
+}
+
+// buildAtTag runs the go commands of the release's workflow in a checkout of the tag. No proxy has
+// the modules that the root requires there.
+func buildAtTag(t *testing.T, origin string) {
+	t.Helper()
+	checkout := t.TempDir()
+	shell(t, checkout, `git clone --depth 1 --branch "$2" "file://$1" .`, origin, version)
+	shell(t, checkout, `
+		go list -m all
+		go list -deps -test ./internal/test/{dist,rerun,servers}
+		make dist PLATFORMS="$(go env GOOS)/$(go env GOARCH)"`)
+	assert.Empty(t, shell(t, checkout, "git status --porcelain"))
+	assert.Contains(t, shell(t, checkout, "tar -xzf dist/*.tar.gz -C dist; dist/ladder --version"), version)
+}
+
+// newService makes a module outside the checkout. The function run runs a script in that module,
+// with the variables in exports. The function end empties the module cache.
+func newService(t *testing.T, exports, cache string) (run func(script string, arguments ...string) string, end func()) {
+	t.Helper()
+	service := t.TempDir()
+	// Each service has its empty module cache at the same path, so that Go compiles only once.
+	require.Contains(t, exports, "GOMODCACHE=$(mktemp -d)")
+	exports = strings.Replace(exports, "$(mktemp -d)", "'"+cache+"'", 1)
+	run = func(script string, arguments ...string) string {
+		return shell(t, service, exports+"\n"+script, arguments...)
+	}
+	run("go mod init example.com/shop")
+	return run, func() { run("go clean -modcache") }
 }
 
 // install builds the README's program, a service with timers and the command outside the checkout.
@@ -127,19 +170,18 @@ func install(t *testing.T, exports, cache string) (sums string) {
 	for _, found := range regexp.MustCompile(`(\w+)=`).FindAllStringSubmatch(exports, -1) {
 		assert.Contains(t, read(t, "CONTRIBUTING.md"), "`"+found[1]+"`")
 	}
-	service := t.TempDir()
-	// Each installation has its empty module cache at the same path, so that Go compiles only once.
-	require.Contains(t, exports, "GOMODCACHE=$(mktemp -d)")
-	exports = strings.Replace(exports, "$(mktemp -d)", `"$1"`, 1)
-	user := func(script string) string { return shell(t, service, exports+"\n"+script, cache) }
-	defer shell(t, service, `GOMODCACHE="$1" go clean -modcache`, cache)
+	user, end := newService(t, exports, cache)
+	defer end()
 
 	program := regexp.MustCompile("(?s)```go\n(package main\n.*?)```").FindStringSubmatch(read(t, "README.md"))
 	require.NotNil(t, program)
-	require.NoError(t, os.WriteFile(filepath.Join(service, "main.go"), []byte(program[1]), 0o600))
-	user("go mod init example.com/shop; go get " + modulePath + "@" + version + "; go build .; go mod tidy; go build .")
+	user(`echo "$1" >main.go`, program[1])
+	user("go get " + modulePath + "@" + version + "; go build .; go mod tidy; go mod download; go build .")
+	downloaded := user(`cat go.mod go.sum; cd "$GOMODCACHE/cache/download"; find . -name '*.zip' -o -name '*.mod'`)
+	assert.NotRegexp(t, "jackc|opentelemetry|watermill@|/watermill/", downloaded, "the root alone needs none of these")
+	assert.NotRegexp(t, modulePath+"/[a-z]", user("cat go.mod go.sum"))
 
-	require.NoError(t, os.WriteFile(filepath.Join(service, "main.go"), []byte(read(t, "examples/timers/main.go")), 0o600))
+	user(`echo "$1" >main.go`, read(t, "examples/timers/main.go"))
 	user("go get " + modulePath + "/{timer,ladderotel,ladderui,ladderwatermill}@" + version)
 	needed, sums := user("go list -m all"), user("cat go.sum")
 	user("go mod tidy; go build .")
@@ -149,6 +191,23 @@ func install(t *testing.T, exports, cache string) (sums string) {
 	user(`GOBIN="$PWD" go install ` + modulePath + "/cmd/ladder@" + version)
 	assert.Contains(t, user("./ladder --version"), version)
 	return sums
+}
+
+// upgrade checks that go get of the root alone upgrades the other modules of a service, including
+// the command as a tool.
+func upgrade(t *testing.T, exports, cache string) {
+	t.Helper()
+	user, end := newService(t, exports, cache)
+	defer end()
+	user(`echo "$1" >main.go`, read(t, "examples/timers/main.go"))
+	user("go get " + modulePath + "/{timer,ladderotel,ladderui,ladderwatermill}@" + version)
+	user("go get -tool " + modulePath + "/cmd/ladder@" + version)
+
+	user("go get " + modulePath + "@" + nextVersion + "; go build .")
+	required := user("cat go.mod")
+	for _, module := range siblings {
+		assert.Contains(t, required, modulePath+"/"+module+" "+nextVersion)
+	}
 }
 
 // refused checks that the script fails for a reason, and changes nothing.
