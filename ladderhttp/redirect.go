@@ -27,7 +27,7 @@ func send(client *http.Client, request *http.Request) (*http.Response, *url.URL,
 	if err != nil || client.CheckRedirect != nil {
 		return response, target, err
 	}
-	if redirect := redirectThatChangedMethod(response); redirect != nil {
+	if redirect := redirectThatChangedMethod(request, response); redirect != nil {
 		_ = response.Body.Close()
 		redirect.Body = http.NoBody // the transport has closed it
 		return redirect, redirect.Request.URL, nil
@@ -37,9 +37,12 @@ func send(client *http.Client, request *http.Request) (*http.Response, *url.URL,
 
 // redirectThatChangedMethod returns the redirect after which the method was another one, or nil.
 // A transport with a client of its own follows redirects without asking our CheckRedirect.
-func redirectThatChangedMethod(response *http.Response) *http.Response {
+func redirectThatChangedMethod(request *http.Request, response *http.Response) *http.Response {
 	for next := response.Request; next != nil && next.Response != nil; next = next.Response.Request {
 		redirect := next.Response
+		if redirect == request.Response { // request is a clone, and this redirect belongs to its original
+			return nil
+		}
 		if redirect.Request != nil && methodOf(redirect.Request) != methodOf(next) {
 			return redirect
 		}

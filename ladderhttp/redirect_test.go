@@ -151,3 +151,22 @@ func TestTransportMayChangeTheMethodItself(t *testing.T) {
 		requireSuccess(t, client, newRequest(t, "PATCH", server.URL+path))
 	}
 }
+
+// A clone of a response's request still points to the redirect that has led to that response.
+func TestRequestClonedFromARedirectedOne(t *testing.T) {
+	t.Parallel()
+	server := chain(t)
+	for name, client := range map[string]*http.Client{"plain": server.Client(), "follows by itself": clientOf(server.Client().Do)} {
+		found, err := ladderhttp.Do(client, newRequest(t, "HEAD", server.URL+"/302/204"))
+		require.NoError(t, err, name)
+		require.NoError(t, found.Body.Close())
+		put := found.Request.Clone(t.Context())
+		put.Method = http.MethodPut
+		requireSuccess(t, client, put)
+
+		put.URL.Path = "/303/200"
+		var answer *ladderhttp.StatusError
+		require.ErrorAs(t, failureOf(t, client, put), &answer, name)
+		assert.Equal(t, http.StatusSeeOther, answer.StatusCode, name)
+	}
+}
