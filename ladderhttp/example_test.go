@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"time"
@@ -23,6 +24,8 @@ func ExampleDo() {
 	// Unlike a nil client, this one notices a dead HTTP/2 connection, and keeps an idle connection
 	// for each of a consumer's ten handlers.
 	transport := &http.Transport{
+		DialContext:         (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
+		ForceAttemptHTTP2:   true,
 		HTTP2:               &http.HTTP2Config{SendPingTimeout: 10 * time.Second},
 		MaxIdleConnsPerHost: 10,
 		IdleConnTimeout:     time.Minute,

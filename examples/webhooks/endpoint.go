@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"strings"
 	"time"
@@ -36,6 +37,8 @@ type sender struct {
 // on using that connection, so the customer would be held back although its endpoint works.
 func newTransport() *http.Transport {
 	return &http.Transport{
+		DialContext:         (&net.Dialer{Timeout: requestTimeout}).DialContext, // leaves time for a second address
+		ForceAttemptHTTP2:   true,
 		HTTP2:               &http.HTTP2Config{SendPingTimeout: 10 * time.Second},
 		MaxIdleConnsPerHost: 10, // the consumer's Concurrency, so that each handler reuses one
 		IdleConnTimeout:     time.Minute,

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httptrace"
 	"os"
 	"strconv"
 	"strings"
@@ -328,4 +329,20 @@ func TestErrorsKeepTheURLSecret(t *testing.T) {
 	_, unavailable := ladder.AsUnavailable(err)
 	require.True(t, unavailable, err)
 	assert.NotContains(t, err.Error(), "secret")
+}
+
+// The dialer divides its timeout among the addresses of a name. Without a timeout, the first address
+// can take two minutes, and no request reaches the second.
+func TestDialEndsWithinTheRequestTimeout(t *testing.T) {
+	t.Parallel()
+	api := httptest.NewServer(nil)
+	defer api.Close()
+	synctest.Test(t, func(t *testing.T) {
+		transport := newTransport()
+		require.NotNil(t, transport.DialContext)
+		hang := &httptrace.ClientTrace{ConnectStart: func(_, _ string) { time.Sleep(requestTimeout + time.Millisecond) }}
+		_, err := transport.DialContext(httptrace.WithClientTrace(t.Context(), hang), "tcp", api.Listener.Addr().String())
+		assert.ErrorIs(t, err, context.DeadlineExceeded)
+		assert.True(t, transport.ForceAttemptHTTP2, "a DialContext turns HTTP/2 off")
+	})
 }

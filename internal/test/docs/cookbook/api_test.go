@@ -6,10 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httptrace"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -25,6 +28,8 @@ import (
 
 func newClient() *http.Client {
 	transport := &http.Transport{
+		DialContext:         (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
+		ForceAttemptHTTP2:   true,
 		HTTP2:               &http.HTTP2Config{SendPingTimeout: 10 * time.Second}, // finds a dead connection
 		MaxIdleConnsPerHost: 10,                                                   // the consumer's Concurrency
 		IdleConnTimeout:     time.Minute,
@@ -168,6 +173,23 @@ func TestAPIThatHangsIsUnavailable(t *testing.T) {
 	defer cancel()
 	_, unavailable := ladder.AsUnavailable(postTo(newClient(), api.URL)(ctx, &ladder.Delivery{}))
 	assert.True(t, unavailable)
+}
+
+// The dialer divides its timeout among the addresses of a name. Without a timeout, the first address
+// can take two minutes, and no request reaches the second.
+func TestDialEndsWithinTheRequestTimeout(t *testing.T) {
+	t.Parallel()
+	api := httptest.NewServer(nil)
+	defer api.Close()
+	synctest.Test(t, func(t *testing.T) {
+		client := newClient()
+		transport, _ := client.Transport.(*http.Transport)
+		require.NotNil(t, transport.DialContext)
+		hang := &httptrace.ClientTrace{ConnectStart: func(_, _ string) { time.Sleep(client.Timeout + time.Millisecond) }}
+		_, err := transport.DialContext(httptrace.WithClientTrace(t.Context(), hang), "tcp", api.Listener.Addr().String())
+		assert.ErrorIs(t, err, context.DeadlineExceeded)
+		assert.True(t, transport.ForceAttemptHTTP2, "a DialContext turns HTTP/2 off")
+	})
 }
 
 func TestMessageOutlastsOutageAndRateLimit(t *testing.T) {
