@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"runtime"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -151,5 +152,22 @@ func TestAdviceForAPrivateAPIBesideAPlainBroker(t *testing.T) {
 		out, err := advised.CombinedOutput()
 		require.NoError(t, err, "%s", out)
 		assert.NotContains(t, string(out), "management API")
+	}
+}
+
+func TestURLWhoseParametersWouldBeIgnoredIsRefused(t *testing.T) {
+	t.Parallel()
+	const address = "amqp://shop:" + secret + "@rabbit/"
+	for _, c := range []struct{ line, query, want string }{
+		{"status", "?ssl=1", "parameter ssl asks for TLS: use amqps"},
+		{"pause mailer", "?SSL=true", "parameter ssl asks for TLS: use amqps"},
+		{"declare", "?vhost=shop", "parameter vhost"},
+		{"permissions publisher --user shop", "?vhost=shop", "parameter vhost"},
+		{"alerts", "?vhost=shop", "parameter vhost"},
+	} {
+		out := offlineCommand(t.Context(), append(strings.Fields(c.line), "--url", address+c.query)...)
+		assert.Contains(t, out, c.want, c.line)
+		assert.NotContains(t, out, "no such host", "%s has dialed", c.line)
+		assert.NotContains(t, out, secret, c.line)
 	}
 }

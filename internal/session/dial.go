@@ -64,9 +64,9 @@ type Config struct {
 // A DialFunc opens a socket, as [net.Dialer.DialContext] does.
 type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
-// CheckURL returns an error if the URL is malformed, sets a heartbeat below one second, or has the
-// unencrypted scheme amqp although certificates are configured. The error does not quote the URL,
-// because any part of a malformed URL may be the password.
+// CheckURL returns an error if the URL is malformed, sets a heartbeat below one second, names two
+// virtual hosts, or has the unencrypted scheme amqp although TLS is configured. The error does not
+// quote the URL, because any part of a malformed URL may be the password.
 func CheckURL(url string, withTLS bool) error {
 	if url == "" {
 		return errors.New("is empty: it must be an AMQP URL, such as amqp://user:password@host:5672/vhost")
@@ -82,16 +82,20 @@ func CheckURL(url string, withTLS bool) error {
 		}
 		return errors.New("is not an AMQP URL (amqp://user:password@host:port/vhost, reserved characters percent-encoded); it is not quoted here because it may contain a password")
 	}
-	hasCertificates := withTLS || uri.CACertFile+uri.CertFile+uri.KeyFile+uri.ServerName != ""
-	if uri.Scheme == "amqp" && hasCertificates {
-		return errors.New("begins with amqp, which is plain text, but certificates are configured: use amqps, or name the certificates only in amqps URLs (?cacertfile=ca.pem)")
+	if uri.Scheme == "amqp" {
+		if withTLS {
+			return errors.New("begins with amqp, which is plain text, but certificates are configured: use amqps, or name the certificates only in amqps URLs (?cacertfile=ca.pem)")
+		}
+		if err := checkPlainText(url); err != nil {
+			return err
+		}
 	}
 	if heartbeat := parsed.Query().Get("heartbeat"); heartbeat != "" {
 		if seconds, err := strconv.Atoi(heartbeat); err != nil || seconds < 1 {
 			return fmt.Errorf("has heartbeat %q: must be at least 1 second, or a lost connection may never be noticed", heartbeat)
 		}
 	}
-	return nil
+	return CheckVHostParameter(url, uri.Vhost)
 }
 
 // Redact returns the URL without user and password, for errors and logs.

@@ -1,0 +1,109 @@
+package session
+
+import (
+	"errors"
+	"fmt"
+	neturl "net/url"
+	"slices"
+	"strings"
+
+	"github.com/rabbitladder/ladder/internal/redact"
+)
+
+// This file handles the parameters that a URL has because it was written for another client.
+
+// A parameter is a part of a URL's query. Its name is in lower case.
+type parameter struct {
+	name, value string
+	hasValue    bool // the name is followed by an equals sign
+}
+
+// parametersOf returns all parameters of a URL. Package net/url would skip those with a semicolon
+// or an invalid escape, which other clients accept.
+func parametersOf(url string) []parameter {
+	_, query, _ := strings.Cut(url, "?")
+	var all []parameter
+	for text := range strings.FieldsFuncSeq(query, func(r rune) bool { return r == '&' || r == ';' }) {
+		name, value, hasValue := strings.Cut(text, "=")
+		all = append(all, parameter{name: strings.ToLower(unescape(name)), value: unescape(value), hasValue: hasValue})
+	}
+	return all
+}
+
+func unescape(text string) string {
+	if plain, err := neturl.QueryUnescape(text); err == nil {
+		return plain
+	}
+	return text
+}
+
+func (p parameter) isEmpty() bool { return p.hasValue && p.value == "" }
+
+func (p parameter) isOff() bool {
+	return slices.Contains([]string{"0", "f", "false", "n", "no", "none", "off", "verify_none"}, strings.ToLower(p.value))
+}
+
+// isTLSSwitch reports whether p turns TLS on or off.
+func (p parameter) isTLSSwitch() bool {
+	return p.name == "ssl" || p.name == "ssl_on" || p.name == "tls"
+}
+
+// isTLSSetting reports whether p configures TLS, so that the URL's author expects TLS.
+func (p parameter) isTLSSetting() bool {
+	switch p.name {
+	case "cacertfile", "certfile", "keyfile", "server_name_indication": // amqp091-go and RabbitMQ
+		return true
+	case "verify", "fail_if_no_peer_cert": // RabbitMQ
+		return !p.isOff()
+	case "cafile", "capath", "cadata", "no_verify_ssl": // aio-pika
+		return !p.isOff()
+	case "ssl_options": // pika
+		return !p.isOff()
+	}
+	return strings.HasPrefix(p.name, "ssl_") // in kombu, even ssl_cert_reqs=none turns TLS on
+}
+
+// tlsParameter returns the name of a parameter that asks for TLS. A switch that is off overrides the
+// settings, which a template may always include.
+func tlsParameter(url string) (name string, found bool) {
+	var isSwitchedOff bool
+	for _, p := range parametersOf(url) {
+		switch {
+		case p.isEmpty():
+		case p.isTLSSwitch() && p.isOff():
+			isSwitchedOff = true
+		case p.isTLSSwitch():
+			return p.name, true
+		case p.isTLSSetting():
+			name = p.name
+		}
+	}
+	return name, name != "" && !isSwitchedOff
+}
+
+// checkPlainText returns an error if a parameter of an amqp URL asks for TLS. amqp091-go would
+// ignore the parameter, and send the password in plain text.
+func checkPlainText(url string) error {
+	name, found := tlsParameter(url)
+	if !found {
+		return nil
+	}
+	subject := "its parameter " + name
+	if redact.Ambiguous(url) { // the name may be part of the password
+		subject = "one of its parameters"
+	}
+	return fmt.Errorf("begins with amqp, which is plain text, but %s asks for TLS: use amqps and the broker's TLS port, or remove the parameter", subject)
+}
+
+// CheckVHostParameter returns an error if a URL's parameter vhost differs from the virtual host in
+// its path, which is the one that amqp091-go opens.
+func CheckVHostParameter(url, vhost string) error {
+	for _, p := range parametersOf(url) {
+		isSame := p.value == vhost || p.value == strings.ReplaceAll(vhost, "+", " ") // in a query, + is a space
+		if p.name == "vhost" && p.value != "" && !isSame {
+			return errors.New("has a parameter vhost that differs from its path: " +
+				"name the virtual host in the path, as in amqp://host/vhost, and remove the parameter")
+		}
+	}
+	return nil
+}

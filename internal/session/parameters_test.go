@@ -1,0 +1,75 @@
+package session
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestCheckURLRefusesPlainTextThatAsksForTLS(t *testing.T) {
+	t.Parallel()
+	const rest = "://shop:secret@host/?"
+	for query, name := range map[string]string{
+		"ssl=1":                               "ssl",
+		"SSL=True":                            "ssl",
+		"%73sl=1":                             "ssl",
+		"heartbeat=5&ssl=t":                   "ssl",
+		"locale=en;ssl=1":                     "ssl",
+		"ssl=0&ssl=1":                         "ssl",
+		"ssl":                                 "ssl",
+		"tls=on":                              "tls",
+		"ssl_on=1":                            "ssl_on",
+		"ssl_cert_reqs=none":                  "ssl_cert_reqs",
+		"ssl_check_hostname=false":            "ssl_check_hostname",
+		"ssl_ca_certs=ca.pem":                 "ssl_ca_certs",
+		"ssl_options={'password':'secret%'}":  "ssl_options",
+		"ssl_options=%7B'cafile':'ca.pem'%7D": "ssl_options",
+		"cafile=ca.pem":                       "cafile",
+		"capath=/certs":                       "capath",
+		"cadata=secret":                       "cadata",
+		"no_verify_ssl=1":                     "no_verify_ssl",
+		"verify=verify_peer":                  "verify",
+		"fail_if_no_peer_cert=true":           "fail_if_no_peer_cert",
+		"cacertfile=ca.pem":                   "cacertfile",
+		"CACertFile=ca.pem":                   "cacertfile",
+		"certfile=shop.pem":                   "certfile",
+		"keyfile=shop.key":                    "keyfile",
+		"Server_Name_Indication=rabbit":       "server_name_indication",
+	} {
+		err := CheckURL("amqp"+rest+query, false)
+		require.ErrorContains(t, err, "its parameter "+name+" asks for TLS: use amqps", query)
+		assert.NotContains(t, err.Error(), "secret")
+		assert.NoError(t, CheckURL("amqps"+rest+query, false), query)
+	}
+	for _, query := range []string{
+		"", "ssl=0", "ssl=False", "ssl=f", "ssl=", "tls=off", "ssl_options=None", "verify=verify_none", "no_verify_ssl=0",
+		"cacertfile=", "ssl_ca_certs=", "name=ssl", "ssl=0&cafile=ca.pem", "ssl_verify=1&ssl_on=0",
+	} {
+		assert.NoError(t, CheckURL("amqp"+rest+query, false), query)
+	}
+}
+
+// The password could be a@b/?ssl_secret=c.
+func TestCheckURLNamesNoParameterThatMayBePartOfThePassword(t *testing.T) {
+	t.Parallel()
+	err := CheckURL("amqp://shop:a@b/?ssl_secret=c@host", false)
+	require.ErrorContains(t, err, "use amqps")
+	assert.NotContains(t, err.Error(), "secret")
+}
+
+func TestCheckURLRefusesAnotherVHostInAParameter(t *testing.T) {
+	t.Parallel()
+	for _, scheme := range []string{"amqp", "amqps"} {
+		host := scheme + "://shop:secret@host"
+		for end := range strings.FieldsSeq("?vhost=secret /?vhost=shop /shop?VHost=%2F /shop?vhost=Shop /shop?vhost=shop&vhost=test") {
+			err := CheckURL(host+end, false)
+			require.ErrorContains(t, err, "parameter vhost", end)
+			assert.NotContains(t, err.Error(), "secret")
+		}
+		for end := range strings.FieldsSeq("?vhost=/ /?vhost=%2F /%2f?vhost=/ /shop?vhost=shop /shop?vhost= /a%20b?vhost=a+b /a+b?vhost=a+b") {
+			assert.NoError(t, CheckURL(host+end, false), end)
+		}
+	}
+}
