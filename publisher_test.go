@@ -34,7 +34,6 @@ func TestPublisherConfigRefuses(t *testing.T) {
 		"a negative Timeout":       {ladder.PublisherConfig{Connection: connectionTo(good), Timeout: -1}, "Timeout"},
 		"a negative size":          {ladder.PublisherConfig{Connection: connectionTo(good), MaxMessageBytes: -1}, "MaxMessageBytes -1"},
 		"a password with a slash":  {ladder.PublisherConfig{Connection: connectionTo("amqp://user:123/secret@host")}, "URLs[0]"},
-		"no heartbeat":             {ladder.PublisherConfig{Connection: connectionTo(good + "?heartbeat=0")}, "heartbeat"},
 		"a short heartbeat":        {ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{good}, Heartbeat: time.Millisecond}}, "Heartbeat"},
 		"a negative dial timeout":  {ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{good}, DialTimeout: -1}}, "DialTimeout"},
 		"a negative write timeout": {ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{good}, WriteTimeout: -1}}, "WriteTimeout"},

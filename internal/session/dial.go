@@ -64,9 +64,9 @@ type Config struct {
 // A DialFunc opens a socket, as [net.Dialer.DialContext] does.
 type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
-// CheckURL returns an error if the URL is malformed, sets a heartbeat below one second, names two
-// virtual hosts, or has the unencrypted scheme amqp although TLS is configured. The error does not
-// quote the URL, because any part of a malformed URL may be the password.
+// CheckURL returns an error if the URL is malformed, names two virtual hosts, or has the
+// unencrypted scheme amqp although TLS is configured. The error does not quote the URL, because any
+// part of a malformed URL may be the password.
 func CheckURL(url string, withTLS bool) error {
 	if url == "" {
 		return errors.New("is empty: it must be an AMQP URL, such as amqp://user:password@host:5672/vhost")
@@ -75,8 +75,7 @@ func CheckURL(url string, withTLS bool) error {
 		return errors.New("has several URLs in one string: URLs takes a list with one URL in each item, and the command takes commas between them")
 	}
 	uri, err := amqp.ParseURI(url)
-	parsed, parseErr := neturl.Parse(url)
-	if err != nil || parseErr != nil || redact.Mangled(url) || strings.Contains(url, "#") {
+	if err != nil || redact.Mangled(url) || strings.Contains(url, "#") {
 		if err := redact.CheckEnds(url); err != nil {
 			return fmt.Errorf("is not an AMQP URL, because it %w", err)
 		}
@@ -88,11 +87,6 @@ func CheckURL(url string, withTLS bool) error {
 		}
 		if err := checkPlainText(url); err != nil {
 			return err
-		}
-	}
-	if heartbeat := parsed.Query().Get("heartbeat"); heartbeat != "" {
-		if seconds, err := strconv.Atoi(heartbeat); err != nil || seconds < 1 {
-			return fmt.Errorf("has heartbeat %q: must be at least 1 second, or a lost connection may never be noticed", heartbeat)
 		}
 	}
 	return CheckVHostParameter(url, uri.Vhost)

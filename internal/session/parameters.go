@@ -5,6 +5,7 @@ import (
 	"fmt"
 	neturl "net/url"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/rabbitladder/ladder/internal/redact"
@@ -106,4 +107,19 @@ func CheckVHostParameter(url, vhost string) error {
 		}
 	}
 	return nil
+}
+
+// WithoutZeroHeartbeat removes the parameter heartbeat=0 from a URL, so that Config.Heartbeat
+// applies. Without heartbeats, a lost connection may never be noticed.
+func WithoutZeroHeartbeat(url string) string {
+	base, query, hasQuery := strings.Cut(url, "?")
+	if !hasQuery {
+		return url
+	}
+	kept := slices.DeleteFunc(strings.Split(query, "&"), func(text string) bool {
+		name, value, _ := strings.Cut(text, "=")
+		seconds, err := strconv.Atoi(unescape(value))
+		return unescape(name) == "heartbeat" && err == nil && seconds == 0
+	})
+	return base + "?" + strings.Join(kept, "&")
 }

@@ -26,7 +26,7 @@ func TestRedact(t *testing.T) {
 		assert.Equal(t, want, got)
 		assert.NotContains(t, got, "ss@")
 	}
-	for _, bad := range []string{"", "host", "http://user:secret@host", "amqp://user:sec#ret@host", "amqp://user:sec/ret@host", "amqp://user:secret@host:port", "amqp://user:123/secret@host/", "amqp://user:1?secret@host/", "amqp://host/#sec", "amqp://host?heartbeat=0"} {
+	for _, bad := range []string{"", "host", "http://user:secret@host", "amqp://user:sec#ret@host", "amqp://user:sec/ret@host", "amqp://user:secret@host:port", "amqp://user:123/secret@host/", "amqp://user:1?secret@host/", "amqp://host/#sec", "amqp://host?heartbeat=-1"} {
 		err := session.CheckURL(bad, false)
 		require.Error(t, err, bad)
 		assert.NotContains(t, err.Error(), "secret")
