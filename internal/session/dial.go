@@ -248,8 +248,7 @@ func dialURL(ctx context.Context, config Config, url string) (*Session, error) {
 			_ = socket.Close() // ends amqp091-go's reader
 		}
 		if ctx.Err() != nil {
-			// Do not wrap err: amqp091-go reports an interrupted handshake as refused access.
-			return nil, fmt.Errorf("%w (%v)", ctx.Err(), err) //nolint:errorlint // see above
+			return nil, fmt.Errorf("%w (%s)", ctx.Err(), describeInterruption(err))
 		}
 		return nil, loginError(conn, err)
 	}
@@ -434,4 +433,19 @@ func loginError(conn *amqp.Connection, err error) error {
 		return errors.New("connection lost while opening the virtual host")
 	}
 	return err
+}
+
+// describeInterruption says how far a dial had come when its context ended. amqp091-go reports an
+// interrupted handshake as refused access, or as a faulty frame.
+func describeInterruption(err error) string {
+	reported, ok := errors.AsType[*amqp.Error](err)
+	switch {
+	case !ok || reported.Server:
+		return err.Error()
+	case errors.Is(err, amqp.ErrCredentials):
+		return "the broker has not answered the login"
+	case errors.Is(err, amqp.ErrVhost):
+		return "the broker has not opened the virtual host"
+	}
+	return "the broker has not answered"
 }

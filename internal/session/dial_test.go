@@ -3,6 +3,9 @@ package session
 import (
 	"context"
 	"crypto/tls"
+	"encoding/binary"
+	"errors"
+	"io"
 	"log/slog"
 	"net"
 	"net/http/httptest"
@@ -119,4 +122,57 @@ func TestCheckURLNamesWhatIsAroundIt(t *testing.T) {
 		assert.NotContains(t, err.Error(), "secret")
 	}
 	assert.NoError(t, CheckURL(url+"the-shops'", false), "the name of a virtual host can end with a quote")
+}
+
+// scriptedHandshake returns a DialFunc whose broker sends the next answer after each of the
+// client's steps, and is silent after the last answer.
+func scriptedHandshake(answers ...[]byte) DialFunc {
+	return func(context.Context, string, string) (net.Conn, error) {
+		client, server := net.Pipe()
+		go func() { _, _ = io.Copy(io.Discard, server) }()
+		go func() {
+			for _, answer := range answers {
+				time.Sleep(time.Millisecond) // on the virtual clock, this waits for the client's step
+				_, _ = server.Write(answer)
+			}
+		}()
+		return client, nil
+	}
+}
+
+func TestSlowHandshakeIsATimeoutAndNoRefusal(t *testing.T) {
+	t.Parallel()
+	start := methodOf(0, 10, 10, []byte("\x00\x09\x00\x00\x00\x00\x00\x00\x00\x05PLAIN\x00\x00\x00\x05en_US")...)
+	tune := methodOf(0, 10, 30, 1, 0, 0, 2, 0, 0, 0, 0)
+	refusal := func(code uint16, text string) []byte {
+		arguments := append(binary.BigEndian.AppendUint16(nil, code), byte(len(text)))
+		return methodOf(0, 10, 50, append(arguments, text+"\x00\x00\x00\x00"...)...)
+	}
+	const badLogin, badVHost = "ACCESS_REFUSED - Login was refused", "NOT_ALLOWED - vhost shop not found"
+	for _, c := range []struct {
+		answers   [][]byte
+		want      string
+		isRefused bool
+	}{
+		{nil, "context deadline exceeded (the broker has not answered)", false},
+		{[][]byte{start}, "context deadline exceeded (the broker has not answered the login)", false},
+		{[][]byte{start, tune}, "context deadline exceeded (the broker has not opened the virtual host)", false},
+		{[][]byte{start, refusal(amqp.AccessRefused, badLogin)}, badLogin, true},
+		{[][]byte{start, tune, refusal(amqp.NotAllowed, badVHost)}, badVHost, true},
+	} {
+		t.Run(c.want, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				_, err := Open(t.Context(), Config{
+					URLs:         []string{"amqp://rabbit/shop"},
+					DialTimeout:  10 * time.Second,
+					WriteTimeout: 10 * time.Second,
+					Dial:         scriptedHandshake(c.answers...),
+				}, slog.New(slog.DiscardHandler))
+				require.ErrorContains(t, err, c.want)
+				assert.Equal(t, c.isRefused, errors.Is(err, ErrAccessRefused))
+				assert.Equal(t, !c.isRefused, errors.Is(err, context.DeadlineExceeded))
+			})
+		})
+	}
 }
