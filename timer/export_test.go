@@ -108,3 +108,12 @@ func HasReserve(pool *pgxpool.Pool) bool {
 	defer reserves.mu.Unlock()
 	return reserves.byPool[pool] != nil
 }
+
+// NewLoops returns the methods with which one relay repeats its steps.
+func NewLoops(t *Timers, logger *slog.Logger) (loop func(context.Context, func() error), withRetry func(context.Context, func(context.Context) error) error) {
+	relay := &Relay{timers: t, logger: logger}
+	loop = func(ctx context.Context, step func() error) {
+		relay.loop(ctx, func(context.Context) (time.Duration, error) { return pollInterval, step() })
+	}
+	return loop, relay.withRetry
+}

@@ -196,3 +196,11 @@ func (b backlog) declareExchangeAndSend() {
 	}, "messages are missing")
 	b.requireOnceAndInOrder()
 }
+
+// linesOf takes the lines that a log has received so far.
+func linesOf(logged brokertest.Log) (lines []string) {
+	for len(logged) > 0 {
+		lines = append(lines, <-logged)
+	}
+	return lines
+}
