@@ -164,7 +164,7 @@ SELECT (SELECT count(*) FROM ladder.recurring WHERE %[1]s), coalesce(json_agg(ac
 func (p postgres) Upcoming(ctx context.Context, db DB, filter Filter, limit int) (u storage.Upcoming, err error) {
 	access, err := p.scheduleAccess(ctx, db)
 	if err != nil || !access.canRead {
-		return storage.Upcoming{AccessDenied: access.hasData}, p.withHint(err)
+		return storage.Upcoming{AccessDenied: access.hidesSchedules}, p.withHint(err)
 	}
 	var args queryArgs
 	var soon, active string

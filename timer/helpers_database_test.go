@@ -159,7 +159,7 @@ func (s *site) asUser(grants ...string) *site {
 		require.NoError(s, err)
 	})
 
-	database, err := url.Parse(postgrestest.URL(s))
+	database, err := url.Parse(s.pool.Config().ConnString())
 	require.NoError(s, err)
 	database.User = url.UserPassword(role, "secret")
 	granted := *s
@@ -168,6 +168,16 @@ func (s *site) asUser(grants ...string) *site {
 	s.Cleanup(granted.pool.Close)
 	return &granted
 }
+
+// newSiteWithUser returns a site in a database of its own, as its owner sees it and as a user with
+// the documented grants does.
+func newSiteWithUser(t *testing.T) (owner, user *site) {
+	t.Helper()
+	owner = newSiteAt(t, newDatabase(t, "UTF8"))
+	return owner, owner.asUser(grantsIn(t, "../docs/reference/database.md")...)
+}
+
+const hideVersion = `REVOKE EXECUTE ON FUNCTION version() FROM PUBLIC`
 
 // makeReadOnly leaves the pool with read-only connections, as a switchover does. New ones can write.
 func (s *site) makeReadOnly() {

@@ -80,18 +80,36 @@ func recordVersionSQL(version int) string {
 type access struct {
 	canRead   bool // the table exists, and the user has the SELECT privilege
 	canUpdate bool // the user has both SELECT and UPDATE
-	hasData   bool // the table's file is not empty, so a schedule was stored at some time
+	// hidesSchedules is true if the user cannot read the table, and the table may have schedules.
+	hidesSchedules bool
 }
 
 // accessSQL works even if the table is missing, or the user has no grant on it.
 const accessSQL = `
-SELECT coalesce(has_table_privilege(r, 'SELECT'), false),
-    coalesce(has_table_privilege(r, 'SELECT') AND has_table_privilege(r, 'UPDATE'), false), coalesce(pg_relation_size(r) > 0, false)
+SELECT r IS NOT NULL, coalesce(has_table_privilege(r, 'SELECT'), false),
+    coalesce(has_table_privilege(r, 'SELECT') AND has_table_privilege(r, 'UPDATE'), false)
 FROM to_regclass('ladder.recurring') AS r`
 
 func (t *Timers) scheduleAccess(ctx context.Context, db DB) (a access, err error) {
-	err = db.QueryRow(ctx, t.inSchema(accessSQL)).Scan(&a.canRead, &a.canUpdate, &a.hasData)
+	var exists bool
+	err = db.QueryRow(ctx, t.inSchema(accessSQL)).Scan(&exists, &a.canRead, &a.canUpdate)
+	if err == nil && exists && !a.canRead {
+		a.hidesSchedules, err = t.mayHaveSchedules(ctx, db)
+	}
 	return a, withoutPassword(err)
+}
+
+// mayHaveSchedules needs no grant on the table. It returns false if the table's file is empty,
+// which means that no schedule was stored. It first asks whether the user may see the file's size,
+// because a refusal would abort the caller's transaction.
+func (t *Timers) mayHaveSchedules(ctx context.Context, db DB) (mayHave bool, err error) {
+	var seesSize bool
+	err = db.QueryRow(ctx, `SELECT has_function_privilege('pg_relation_size(regclass, text)', 'EXECUTE')`).Scan(&seesSize)
+	if err != nil || !seesSize {
+		return true, err
+	}
+	err = db.QueryRow(ctx, t.inSchema(`SELECT pg_relation_size('ladder.recurring', 'main') > 0`)).Scan(&mayHave)
+	return mayHave, err
 }
 
 // migrateRetryDelay lets other programs use the tables between two attempts to lock them.
@@ -156,10 +174,18 @@ AND has_schema_privilege(to_regnamespace('ladder')::oid, 'CREATE')
 AND NOT EXISTS (SELECT FROM pg_class WHERE oid IN (to_regclass('ladder.timers'), to_regclass('ladder.recurring')) AND NOT pg_has_role(relowner, 'USAGE'))`
 
 // needsMigration reports whether the tables are missing, or are outdated and db can upgrade them.
+// It reads no catalog if the tables are up to date, because the user may lack that right.
 func (t *Timers) needsMigration(ctx context.Context, db DB, version int) (bool, error) {
-	var needed bool
-	err := t.queryRow(ctx, db, fmt.Sprintf("SELECT %s OR (%s AND %s)", isBelowVersionSQL(1), isBelowVersionSQL(version), mayUpgradeSQL)).Scan(&needed)
-	return needed && err == nil, err
+	var isMissing, isOutdated, mayUpgrade bool
+	err := t.queryRow(ctx, db, `SELECT `+isBelowVersionSQL(1)+`, `+isBelowVersionSQL(version)).Scan(&isMissing, &isOutdated)
+	if err != nil {
+		return false, err
+	}
+	if isMissing || !isOutdated {
+		return isMissing, nil
+	}
+	err = t.queryRow(ctx, db, `SELECT `+mayUpgradeSQL).Scan(&mayUpgrade)
+	return mayUpgrade && err == nil, err
 }
 
 // beginAttemptSQL and endAttemptSQL enclose one attempt to migrate. They set a short lock_timeout,

@@ -96,7 +96,7 @@ func (s *scheduler) untilNextRun(ctx context.Context) (wait time.Duration, err e
 func (s *scheduler) claim(ctx context.Context, d *dispatcher, gotRow func()) (batch []claimedTimer, taken int, err error) {
 	var due dueSchedules
 	var runs rowKeys
-	err = pgx.BeginTxFunc(ctx, s.pool, pgx.TxOptions{BeginQuery: beginSQL}, func(tx pgx.Tx) error {
+	err = pgx.BeginTxFunc(ctx, s.pool, pgx.TxOptions{BeginQuery: s.pool.beginSQL()}, func(tx pgx.Tx) error {
 		if due, err = s.lockDue(ctx, tx, d.congestedDestinations()); err != nil || len(due.keys) == 0 {
 			return err
 		}

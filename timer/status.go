@@ -27,12 +27,14 @@ type Status struct {
 type measurement struct {
 	Status
 	access
+	hasSchedules    bool          // schedules exist, or may exist if the user cannot read them
 	stoppedLateness time.Duration // how late the oldest unsendable timer or paused schedule is
 }
 
 // Both statements select the current time, the earliest due time of the active rows, the earliest
 // due time of the stopped (unsendable or paused) rows, and the number of stopped rows. Times are
-// Unix seconds. The first statement also counts the timers that are backing off.
+// Unix seconds. The first statement also counts the timers that are backing off, and the second
+// says whether any schedule exists.
 const (
 	timersStatusSQL = `
 SELECT extract(epoch FROM clock_timestamp())::float8,
@@ -43,7 +45,8 @@ FROM (SELECT min(due), count(*) FILTER (WHERE ` + isBackingOffSQL + `) FROM ladd
 	schedulesStatusSQL = `
 SELECT extract(epoch FROM clock_timestamp())::float8,
     extract(epoch FROM (SELECT min(next) FROM ladder.recurring WHERE NOT paused))::float8,
-    extract(epoch FROM min(next))::float8, count(*) FROM ladder.recurring WHERE paused AND next <= now()`
+    extract(epoch FROM min(next))::float8, count(*), EXISTS (SELECT FROM ladder.recurring)
+FROM ladder.recurring WHERE paused AND next <= now()`
 )
 
 // Status returns the combined state of all destinations, which relays also report to their
@@ -70,10 +73,14 @@ func (t *Timers) measure(ctx context.Context, db DB) (s measurement, err error) 
 	if err := add(timersStatusSQL, &s.Unsendable, &s.BackingOff); err != nil {
 		return s, err
 	}
-	if s.access, err = t.scheduleAccess(ctx, db); err == nil && s.canRead {
-		err = add(schedulesStatusSQL, &s.Paused)
+	if s.access, err = t.scheduleAccess(ctx, db); err != nil {
+		return s, err
 	}
-	s.SchedulesUnseen = s.hasData && !s.canRead
+	s.SchedulesUnseen = s.hidesSchedules
+	s.hasSchedules = s.hidesSchedules
+	if s.canRead {
+		err = add(schedulesStatusSQL, &s.Paused, &s.hasSchedules)
+	}
 	return s, err
 }
 
@@ -90,8 +97,7 @@ func lateness(due *float64, now float64) time.Duration {
 const reportInterval = 15 * time.Second
 
 // pendingSQL estimates the number of waiting timers.
-const pendingSQL = `
-SELECT coalesce(` + requireWritableSQL + `, (SELECT greatest(reltuples, 0)::bigint FROM pg_class WHERE oid = 'ladder.timers'::regclass))`
+const pendingSQL = `(SELECT greatest(reltuples, 0)::bigint FROM pg_class WHERE oid = 'ladder.timers'::regclass)`
 
 // A monitor is the part of a relay that reports the state of the tables to the Observer.
 type monitor struct {
@@ -125,7 +131,12 @@ func (m *monitor) report(ctx context.Context) (time.Duration, error) {
 func (m *monitor) measure(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
-	if err := m.pool.QueryRow(ctx, m.timers.inSchema(pendingSQL)).Scan(&m.pending); err != nil {
+	pending := pendingSQL
+	if m.pool.lacks.estimate.Load() {
+		pending = `0`
+	}
+	query := `SELECT coalesce(` + requireWritableSQL + `, ` + pending + `)`
+	if err := m.pool.QueryRow(ctx, m.timers.inSchema(query)).Scan(&m.pending); err != nil {
 		return err
 	}
 	status, err := m.timers.measure(ctx, m.pool)
@@ -135,7 +146,7 @@ func (m *monitor) measure(ctx context.Context) error {
 	m.status = status
 	m.measuredAt = time.Now()
 	switch {
-	case status.canUpdate || !status.hasData:
+	case status.canUpdate || !status.hasSchedules:
 		m.deniedSince = time.Time{}
 	case m.deniedSince.IsZero():
 		m.deniedSince = m.measuredAt

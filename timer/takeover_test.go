@@ -23,13 +23,16 @@ func (s *site) requireTCPToLinux() {
 	}
 }
 
+// The relay sets the timeouts even if the server does not tell its system.
 func TestTCPTimeoutsApplyOnlyToTheRelaysTransactions(t *testing.T) {
 	t.Parallel()
 	const timeouts = `concat_ws(' ', current_setting('tcp_user_timeout'), current_setting('tcp_keepalives_idle'), current_setting('tcp_keepalives_interval'))`
-	s := newSite(t)
+	s, user := newSiteWithUser(t)
 	s.requireTCPToLinux()
+	s.run(hideVersion)
 	before := s.ask(s.pool, timeouts)
 	s.run(`CREATE TABLE ladder.seen (operation text, timeouts text);
+		GRANT INSERT ON ladder.seen TO PUBLIC;
 		CREATE FUNCTION ladder.note() RETURNS trigger LANGUAGE plpgsql AS $$
 		BEGIN INSERT INTO ladder.seen VALUES (TG_OP, ` + timeouts + `); RETURN NULL; END $$;
 		CREATE TRIGGER note AFTER INSERT OR DELETE ON ladder.outbox FOR EACH ROW EXECUTE FUNCTION ladder.note()`)
@@ -39,13 +42,13 @@ func TestTCPTimeoutsApplyOnlyToTheRelaysTransactions(t *testing.T) {
 
 	url := brokertest.VHost(t)
 	inbox := newMailbox(t, url)
-	stop := s.relay(newPublisher(t, url), timer.RelayConfig{})
+	stop := user.relay(newPublisher(t, url), timer.RelayConfig{})
 	inbox.wait(t, 2)
 	stop()
 
 	require.Equal(t, 2, s.count(`seen WHERE operation = 'INSERT'`))
 	require.Equal(t, "20000 10 5", s.ask(s.pool, `SELECT string_agg(DISTINCT timeouts, ', ') FROM ladder.seen`))
-	idle := s.pool.AcquireAllIdle(t.Context())
+	idle := user.pool.AcquireAllIdle(t.Context())
 	require.NotEmpty(t, idle)
 	for _, conn := range idle {
 		t.Cleanup(conn.Release)

@@ -1,0 +1,77 @@
+package timer
+
+import (
+	"context"
+	"sync/atomic"
+)
+
+// An administrator can revoke PostgreSQL's own functions and catalogs. A statement that names a
+// revoked one fails as a whole, even in a branch that it does not take. So a relay tries each one
+// that it can do without in a separate statement, and leaves out what the server refuses.
+
+// lacks says which optional features a relay must leave out. The zero value leaves out none.
+type lacks struct {
+	settings      atomic.Bool // set_config, for forceIndexScanSQL and dropSilentRelaySQL
+	tcpTimeouts   atomic.Bool // dropSilentRelaySQL
+	transactionID atomic.Bool // renewSlowClaimSQL
+	estimate      atomic.Bool // pendingSQL
+}
+
+// isRefused reports whether the user lacks a permission, or the server lacks a function.
+func isRefused(err error) bool {
+	const (
+		insufficientPrivilege = "42501"
+		undefinedFunction     = "42883"
+	)
+	state := sqlState(err)
+	return state == insufficientPrivilege || state == undefinedFunction
+}
+
+// checkOptionalFeatures updates the pool's lacks, and logs what the relay has to give up.
+func (r *Relay) checkOptionalFeatures(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
+	features := []struct {
+		isLacking         *atomic.Bool
+		name, query, loss string
+	}{
+		{
+			isLacking: &r.pool.lacks.settings,
+			name:      "set_config",
+			query:     `SELECT set_config('jit', 'off', true) IS NOT NULL`,
+			loss:      "a backlog can be slow, and timers stay locked for longer if this relay dies",
+		},
+		{
+			isLacking: &r.pool.lacks.transactionID,
+			name:      "pg_current_xact_id_if_assigned",
+			query:     `SELECT concat(pg_current_xact_id_if_assigned()) IS NOT NULL`,
+			loss:      "messages may be sent again if the connection to the database is slow",
+		},
+		{
+			isLacking: &r.pool.lacks.estimate,
+			name:      "pg_class",
+			query:     `SELECT count(reltuples) = 0 FROM pg_class WHERE oid = 0`,
+			loss:      "the number of pending timers is reported as 0",
+		},
+	}
+	for _, feature := range features {
+		allowed, err := r.pool.confirms(ctx, feature.query)
+		if err != nil {
+			return err
+		}
+		wasLacking := feature.isLacking.Swap(!allowed)
+		if !allowed && !wasLacking {
+			r.logger.WarnContext(ctx, "timer relay: the database refuses "+feature.name+", so "+feature.loss)
+		}
+	}
+	return r.pool.checkTCPTimeouts(ctx)
+}
+
+// confirms returns the result of a query for one Boolean, or false if the server refuses the query.
+func (p *relayPool) confirms(ctx context.Context, query string) (result bool, err error) {
+	err = p.QueryRow(ctx, query).Scan(&result)
+	if isRefused(err) {
+		return false, nil
+	}
+	return result, err
+}
