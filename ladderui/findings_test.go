@@ -33,3 +33,21 @@ func TestFindingsIncludeTimers(t *testing.T) {
 	contains(t, page, "Timers could not be checked", "Delayed")
 	require.NotContains(t, page, "No problems found")
 }
+
+func TestFindingsAskForMigrateIfSchedulesWait(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.operator = newSite(t, nil).operator
+	s.restart(s.pool)
+	s.repeat(destination, "digest")
+	s.exec(`DROP VIEW ladder.timers_version_3; ALTER TABLE ladder.recurring DROP span_from, DROP span_for`)
+	for _, path := range []string{"", "findings"} {
+		_, page := s.ask(http.MethodGet, path, nil)
+		contains(t, page, "No schedule runs until Migrate")
+		require.NotContains(t, page, "SQLSTATE")
+	}
+	contains(t, s.get("schedules"), "digest")
+
+	s.exec(`DELETE FROM ladder.recurring`)
+	require.NotContains(t, s.get("findings"), "timers and schedules")
+}

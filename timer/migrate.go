@@ -23,27 +23,23 @@ var recurringSchema string
 //go:embed spans.sql
 var spansSchema string
 
-// schemaSteps create version 1 of the tables, version 2, and so on. Programs of all releases share
-// the tables, so a change must follow these rules:
+// schemaSteps create version 1 of the tables, version 2, and so on. During a deployment, the last
+// release runs on the new tables, so a change must follow these rules:
 //
 //   - Append a step, and add its checksum to TestReleasedStepsNeverChange. Never edit old steps.
 //   - Only add: tables, indexes that are not unique, and columns that are nullable or have a
 //     constant default. Statements name their columns, and never use *.
-//   - Add no column to ladder.timers: released relays copy its rows to the outbox by position.
 //   - Write IF NOT EXISTS, because the script from Timers.Migration runs all steps again.
 //   - End a line with a semicolon only at the end of a statement. Migration tools split there.
 //   - Be quick. The altered table is locked until the commit, also while an index is built.
-//   - Keep existing features working on version 1, and without rights on new tables. Some programs
-//     never migrate, and old grants do not cover new tables.
 var schemaSteps = []schemaStep{
 	{sql: firstSchema},
 	{sql: recurringSchema},
 	{sql: spansSchema, alters: "ladder.recurring"},
 }
 
-// spansVersion is the version that adds the columns span_from and span_for. [Span] needs them to
-// report the right period after a schedule has changed.
-const spansVersion = 3
+// schedulesVersion is the first version that has all the columns that schedules need.
+const schedulesVersion = 3
 
 // lockOrder is the order in which handlers and relays use the tables.
 var lockOrder = []string{"ladder.handled", "ladder.recurring", "ladder.timers", "ladder.outbox"}
@@ -75,24 +71,25 @@ func recordVersionSQL(version int) string {
 	return "\nCREATE OR REPLACE VIEW " + versionRelation(version) + " AS SELECT FROM ladder.timers LIMIT 0;\n"
 }
 
-// access describes the database user's rights on the table of schedules. Version 1 lacks that
-// table, and grants from before the upgrade do not cover it.
+// access describes what the database user can do with the table of schedules. Version 1 lacks that
+// table, and a user who needs only timers may have no grant on it.
 type access struct {
-	canRead   bool // the table exists, and the user has the SELECT privilege
-	canUpdate bool // the user has both SELECT and UPDATE
+	isOutdated bool // the tables are below schedulesVersion
+	canRead    bool // the table exists, and the user has the SELECT privilege
+	canUpdate  bool // the user has both SELECT and UPDATE
 	// hidesSchedules is true if the user cannot read the table, and the table may have schedules.
 	hidesSchedules bool
 }
 
 // accessSQL works even if the table is missing, or the user has no grant on it.
-const accessSQL = `
-SELECT r IS NOT NULL, coalesce(has_table_privilege(r, 'SELECT'), false),
+var accessSQL = `
+SELECT r IS NOT NULL, ` + isBelowVersionSQL(schedulesVersion) + `, coalesce(has_table_privilege(r, 'SELECT'), false),
     coalesce(has_table_privilege(r, 'SELECT') AND has_table_privilege(r, 'UPDATE'), false)
 FROM to_regclass('ladder.recurring') AS r`
 
 func (t *Timers) scheduleAccess(ctx context.Context, db DB) (a access, err error) {
 	var exists bool
-	err = db.QueryRow(ctx, t.inSchema(accessSQL)).Scan(&exists, &a.canRead, &a.canUpdate)
+	err = db.QueryRow(ctx, t.inSchema(accessSQL)).Scan(&exists, &a.isOutdated, &a.canRead, &a.canUpdate)
 	if err == nil && exists && !a.canRead {
 		a.hidesSchedules, err = t.mayHaveSchedules(ctx, db)
 	}
@@ -133,11 +130,14 @@ func (t *Timers) migration(steps []schemaStep) string {
 
 // Migrate creates the tables, or upgrades them to the version of this release. If the tables are up
 // to date or newer, Migrate locks nothing. Several programs can call Migrate at the same time, and
-// programs that use older releases keep working.
+// programs that use the previous release keep working.
 //
 // To create the tables, the user must own the schema, or be allowed to create it. To upgrade them,
 // the user must also own the tables. For other users, and on a read-only connection, Migrate leaves
-// existing tables as they are and returns nil. Only features that need the upgrade then fail.
+// existing tables as they are and returns nil.
+//
+// Until the tables are upgraded, timers are still sent, but stored schedules wait, and
+// [Timers.Repeat] and [Timers.SyncSchedules] fail. [Timers.Status] reports that state.
 //
 // An upgrade takes effect completely or not at all. If open transactions block it, Migrate retries
 // until ctx ends, and lets other sessions use the tables between attempts. In a transaction, call

@@ -134,7 +134,7 @@ func (t *Timers) checkRecurring(r Recurring) (storage.Recurring, error) {
 	}, err
 }
 
-// upsertSchedulesFormat is a CTE that stores the schedules of the CTE "given", and returns the
+// upsertSchedulesSQL is a CTE that stores the schedules of the CTE "given", and returns the
 // changed schedules. A schedule keeps its next run if Cron and Zone are unchanged, or if that run
 // is already due.
 //
@@ -142,15 +142,12 @@ func (t *Timers) checkRecurring(r Recurring) (storage.Recurring, error) {
 // while the statement waits for a row lock, and a relay may then have sent the old schedule's run
 // for that time. To avoid a duplicate, the statement stores "following" in that case. "following"
 // is read from a JSON object, because searching "given" for each row would take quadratic time.
-//
-// The format arguments add the columns span_for and span_from, which older tables lack. The
-// arguments are the column names, the values on insert, and the values on update.
-const upsertSchedulesFormat = `stored AS (
-    INSERT INTO ladder.recurring AS r (destination, key, cron, zone, skip_late, content_type, headers, body, next%[1]s)
-    SELECT destination, key, cron, zone, skip_micros * interval '1 microsecond', content_type, headers::jsonb, decode(coalesce(body, ''), 'base64'), next%[2]s
+const upsertSchedulesSQL = `stored AS (
+    INSERT INTO ladder.recurring AS r (destination, key, cron, zone, skip_late, content_type, headers, body, next, span_for)
+    SELECT destination, key, cron, zone, skip_micros * interval '1 microsecond', content_type, headers::jsonb, decode(coalesce(body, ''), 'base64'), next, next
     FROM given ORDER BY destination COLLATE "C", key COLLATE "C"
     ON CONFLICT (destination, key) DO UPDATE SET
-        (next%[1]s) = (SELECT moved%[3]s FROM (SELECT CASE
+        (next, span_for, span_from) = (SELECT moved, moved, ` + spanStartSQL + ` FROM (SELECT CASE
             WHEN (r.cron, r.zone) = (excluded.cron, excluded.zone) OR r.next <= clock_timestamp() THEN r.next
             WHEN excluded.next > clock_timestamp() THEN excluded.next
             ELSE ((SELECT jsonb_object_agg(zone || ' ' || cron, following) FROM given) ->> (excluded.zone || ' ' || excluded.cron))::timestamptz
@@ -167,18 +164,12 @@ const inputSchedulesSQL = `json_to_recordset($1::text::json) AS j (
     destination text, key text, cron text, zone text, skip_micros bigint, content_type text, headers text, body text, next timestamptz, following text
 )`
 
-// prepareSchedules reads the database's clock and schema version. It returns upsertSchedulesFormat
-// filled in for that version, and the JSON for inputSchedulesSQL, which includes the next two runs
-// of each schedule.
-func (p postgres) prepareSchedules(ctx context.Context, db DB, schedules []storage.Recurring) (upsertSQL, given string, err error) {
+// prepareSchedules returns the JSON for inputSchedulesSQL, which includes the next two runs of each
+// schedule by the database's clock.
+func (p postgres) prepareSchedules(ctx context.Context, db DB, schedules []storage.Recurring) (given string, err error) {
 	var now time.Time
-	var old bool
-	if err := p.queryRow(ctx, db, `SELECT clock_timestamp(), `+isBelowVersionSQL(spansVersion)).Scan(&now, &old); err != nil {
-		return "", "", err
-	}
-	upsertSQL = fmt.Sprintf(upsertSchedulesFormat, ", span_for, span_from", ", next, NULL", ", moved, "+spanStartSQL)
-	if old {
-		upsertSQL = fmt.Sprintf(upsertSchedulesFormat, "", "", "")
+	if err := p.queryRow(ctx, db, `SELECT clock_timestamp()`).Scan(&now); err != nil {
+		return "", err
 	}
 	type timed struct {
 		storage.Recurring
@@ -191,15 +182,15 @@ func (p postgres) prepareSchedules(ctx context.Context, db DB, schedules []stora
 		all[i] = timed{s, next.UTC(), s.Times.Next(next).UTC()}
 	}
 	encoded, err := json.Marshal(all)
-	return upsertSQL, jsonUnescaper.Replace(string(encoded)), err
+	return jsonUnescaper.Replace(string(encoded)), err
 }
 
 func (p postgres) PutSchedule(ctx context.Context, db DB, r storage.Recurring) (changed bool, err error) {
-	upsertSQL, given, err := p.prepareSchedules(ctx, db, []storage.Recurring{r})
+	given, err := p.prepareSchedules(ctx, db, []storage.Recurring{r})
 	if err != nil {
 		return false, err
 	}
-	err = p.queryRow(ctx, db, `WITH given AS (SELECT j.* FROM `+inputSchedulesSQL+`), `+upsertSQL+` SELECT EXISTS (SELECT FROM stored)`, given).Scan(&changed)
+	err = p.queryRow(ctx, db, `WITH given AS (SELECT j.* FROM `+inputSchedulesSQL+`), `+upsertSchedulesSQL+` SELECT EXISTS (SELECT FROM stored)`, given).Scan(&changed)
 	return changed, err
 }
 
@@ -386,19 +377,19 @@ func (t *Timers) checkSync(prefix string, schedules []Recurring) ([]storage.Recu
 	return records, nil
 }
 
-// syncFormat is the statement of SyncSchedules. It takes the schedules as $1 and the prefix as $2.
-// %s is upsertSchedulesFormat. Among its CTEs:
+// syncSQL is the statement of SyncSchedules. It takes the schedules as $1 and the prefix as $2.
+// Among its CTEs:
 //
 //   - "turn" takes an advisory lock on the prefix before any row is locked. Locking rows in key
 //     order would not prevent deadlocks, because one call inserts the rows that another deletes.
 //   - "destinations" jumps through the primary key index, so that the number of other schedules
 //     does not matter. OFFSET 0 keeps PostgreSQL from joining the whole table instead.
-var syncFormat = `
+var syncSQL = `
 WITH RECURSIVE turn AS MATERIALIZED (
     SELECT pg_advisory_xact_lock('ladder.recurring'::regclass::oid::int, hashtext($2::text))
 ), given AS MATERIALIZED (
     SELECT j.* FROM ` + inputSchedulesSQL + ` WHERE EXISTS (SELECT FROM turn)
-), %s, destinations (name) AS (
+), ` + upsertSchedulesSQL + `, destinations (name) AS (
     SELECT min(destination) FROM ladder.recurring WHERE EXISTS (SELECT FROM turn)
     UNION ALL
     SELECT (SELECT min(destination) FROM ladder.recurring WHERE destination > name) FROM destinations WHERE name IS NOT NULL
@@ -416,9 +407,9 @@ SELECT json_build_object(
     'ended', (SELECT json_agg(gone ORDER BY destination, key) FROM gone))::text`
 
 func (p postgres) ReplaceSchedules(ctx context.Context, db DB, prefix string, schedules []storage.Recurring) (synced Synced, err error) {
-	upsertSQL, given, err := p.prepareSchedules(ctx, db, schedules)
+	given, err := p.prepareSchedules(ctx, db, schedules)
 	if err != nil {
 		return synced, err
 	}
-	return scanJSON[Synced](p.queryRow(ctx, db, withSizeComment(fmt.Sprintf(syncFormat, upsertSQL), len(schedules)), given, prefix))
+	return scanJSON[Synced](p.queryRow(ctx, db, withSizeComment(syncSQL, len(schedules)), given, prefix))
 }

@@ -26,9 +26,9 @@ type run struct{ due, from, until, next time.Time }
 // Repeat saves the start in span_from, and the new r.next in span_for.
 //
 // Once a relay has advanced r.next, r.next differs from span_for. In that case span_from is only a
-// lower bound that prevents overlapping spans. So relays never need to update the two columns, and
-// older relays that do not know the columns still work. An infinite time, which only a manual edit
-// can store, counts as NULL.
+// lower bound that prevents overlapping spans. So relays never need to update the two columns. Both
+// are NULL in a schedule that was stored in version 2 of the tables. An infinite time, which only a
+// manual edit can store, counts as NULL.
 const spanStartSQL = `nullif(nullif(CASE WHEN r.span_for = r.next THEN r.span_from ELSE greatest(r.next, r.span_from) END, 'infinity'), '-infinity')`
 
 // dueRun returns the run to send for a schedule that is due. The argument start is the value of
@@ -86,9 +86,6 @@ func (r run) headersJSON(schedule string) string {
 //
 // The span is empty if [Timers.RunNow] has added the run, or if the schedule has changed and
 // earlier runs already cover the whole period. An empty span begins and ends at the due time.
-//
-// Changing a schedule can leave a gap or an overlap if [Timers.Migrate] has not yet upgraded the
-// tables, or if programs of earlier releases are still running.
 func Span(d *ladder.Delivery) (from, until time.Time, ok bool) {
 	from, hasFrom := headerTime(d, headerSpanFrom)
 	until, hasUntil := headerTime(d, headerSpanUntil)

@@ -12,7 +12,7 @@ import (
 // their own publishing loop, so that timers are not delayed when many schedules fire on the hour.
 type scheduler struct {
 	*Relay
-	hasAccess bool // the table of schedules exists, and the database user can read and update it
+	canRun bool // the tables are up to date, and the database user can read and update schedules
 	// unparsable lists the "zone cron" pairs that this release cannot parse, because a newer
 	// release has written them. Such schedules stay due for other relays, and count as overdue.
 	unparsable []string
@@ -26,12 +26,9 @@ var (
 	nextRunSQL = `
 SELECT (SELECT ` + microsUntilSQL("next") + fromActiveSchedulesSQL + ` ORDER BY next LIMIT 1)`
 
-	// If the table is older than spansVersion, it lacks span_from and span_for. These names then
-	// resolve to the NULL columns of the subquery "missing", so one statement works with all
-	// versions. PostgreSQL resolves the names again after Migrate, even in a prepared statement.
 	dueSchedulesSQL = `
 SELECT destination, key, cron, zone, (extract(epoch FROM skip_late) * 1e6)::bigint, ` + clampSQL(spanStartSQL) + `, ` + clampSQL("next") + `, now()
-FROM (SELECT NULL::timestamptz, NULL::timestamptz) AS missing (span_from, span_for), LATERAL (
+FROM (
     SELECT destination, key, cron, zone, skip_late, next, span_from, span_for` + fromActiveSchedulesSQL + `
     AND next <= now() AND destination <> ALL ($2::text[]) ORDER BY next LIMIT 500 FOR UPDATE SKIP LOCKED
 ) AS r`
@@ -77,15 +74,15 @@ func (d *dueSchedules) add(destination, key string, r run, skipped bool) {
 func (s *scheduler) untilNextRun(ctx context.Context) (wait time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
-	if !s.hasAccess {
+	if !s.canRun {
 		access, err := s.timers.scheduleAccess(ctx, s.pool)
-		if s.hasAccess = access.canUpdate; !s.hasAccess {
-			return pollInterval, err // a missing permission is logged elsewhere, by monitor.measure
+		if s.canRun = access.canUpdate && !access.isOutdated; !s.canRun {
+			return pollInterval, err // monitor.reportObstacle logs the reason
 		}
 	}
 	var micros *int64
 	err = s.pool.QueryRow(ctx, s.timers.inSchema(nextRunSQL), s.unparsable).Scan(&micros)
-	if s.hasAccess = err == nil; micros == nil {
+	if s.canRun = err == nil; micros == nil {
 		return pollInterval, err
 	}
 	return fromMicros(*micros), err

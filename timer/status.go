@@ -21,6 +21,12 @@ type Status struct {
 	Paused int64 `json:"paused"`
 	// SchedulesUnseen is true if schedules may exist, but the database user cannot read them.
 	SchedulesUnseen bool `json:"schedules_unseen"`
+	// NeedsMigrate is true if [Timers.Migrate] has not upgraded the tables. Timers are still sent,
+	// but no schedule can be stored.
+	NeedsMigrate bool `json:"needs_migrate,omitempty"`
+	// SchedulesBlocked is true if NeedsMigrate is true, and schedules are stored or unseen. Their
+	// runs wait until Migrate has upgraded the tables.
+	SchedulesBlocked bool `json:"schedules_blocked,omitempty"`
 }
 
 // A measurement is a Status with the details that a relay needs.
@@ -81,6 +87,8 @@ func (t *Timers) measure(ctx context.Context, db DB) (s measurement, err error) 
 	if s.canRead {
 		err = add(schedulesStatusSQL, &s.Paused, &s.hasSchedules)
 	}
+	s.NeedsMigrate = s.isOutdated
+	s.SchedulesBlocked = s.isOutdated && s.hasSchedules
 	return s, err
 }
 
@@ -108,6 +116,8 @@ type monitor struct {
 	// deniedSince is when the monitor first noticed that the database user lacks permission to run
 	// the schedules. It is zero if there is no such problem.
 	deniedSince time.Time
+	obstacle    string   // what an operator must do before schedules can run, or ""
+	blocked     *failure // ongoing while there is an obstacle
 }
 
 // report measures once, calls the Observer, and returns the time until the next report.
@@ -150,8 +160,26 @@ func (m *monitor) measure(ctx context.Context) error {
 		m.deniedSince = time.Time{}
 	case m.deniedSince.IsZero():
 		m.deniedSince = m.measuredAt
-		m.logger.ErrorContext(ctx, "timer relay: cannot run schedules: grant its user SELECT, INSERT, UPDATE and DELETE on the table",
-			"table", m.timers.inSchema("ladder.recurring"))
 	}
+	m.reportObstacle(ctx)
 	return nil
+}
+
+// reportObstacle logs once why the relay cannot run the stored schedules.
+func (m *monitor) reportObstacle(ctx context.Context) {
+	var obstacle string
+	switch {
+	case m.status.SchedulesBlocked:
+		obstacle = "call Migrate as the owner of the tables, which are outdated"
+	case !m.deniedSince.IsZero():
+		obstacle = "grant its user SELECT, INSERT, UPDATE and DELETE on the table"
+	}
+	switch {
+	case obstacle == "":
+		m.blocked.resolve(ctx)
+	case obstacle != m.obstacle:
+		m.blocked.begin()
+		m.logger.ErrorContext(ctx, "timer relay: cannot run schedules: "+obstacle, "table", m.timers.inSchema("ladder.recurring"))
+	}
+	m.obstacle = obstacle
 }

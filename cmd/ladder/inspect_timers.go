@@ -61,8 +61,10 @@ func (c *timersCheck) problems() (all []ops.Finding) {
 	if hint := c.backoffHint(); hint != "" {
 		commands[overview.TimersOverdue] += " " + hint
 	}
-	for _, f := range overview.TimerProblems(c.Overdue, c.Unsendable, c.Paused) {
-		f.Remedy += " " + commands[f.Code]
+	for _, f := range overview.TimerProblems(c.Overdue, c.Unsendable, c.Paused, c.SchedulesBlocked) {
+		if command, ok := commands[f.Code]; ok {
+			f.Remedy += " " + command
+		}
 		all = append(all, f)
 	}
 	return all
@@ -75,6 +77,14 @@ func (c *timersCheck) backoffHint() string {
 	}
 	return "Publishing keeps failing for " + pluralize(int(c.BackingOff), "timer") +
 		", and `ladder timers list --until 0s` shows why. Remove the cause, then run `ladder timers resend DESTINATION`."
+}
+
+// migrateHint says what to do about outdated tables, which are a problem only with schedules.
+func (c *timersCheck) migrateHint() string {
+	if c == nil || c.Status == nil || !c.NeedsMigrate {
+		return ""
+	}
+	return "The timer tables are outdated. Schedules work only after you have called Migrate of package timer as the tables' owner."
 }
 
 func (c *timersCheck) unseen() []string {

@@ -115,3 +115,30 @@ func TestInspectNamesSchedulesWhoseRunsAreParked(t *testing.T) {
 		return slices.Equal(named("--database", s.url), []parkedSchedule{{"removed", "app:nightly"}, {"unread", "app:nightly"}})
 	})
 }
+
+func TestStatusAsksForMigrate(t *testing.T) {
+	t.Parallel()
+	s := newTimerFixture(t)
+	flags, _ := at(t)
+	do := func(arguments ...string) ran {
+		return command(t, slices.Concat(flags, []string{"--schema", s.schema, "--database", s.url}, arguments)...)
+	}
+	require.Zero(t, do("declare").code)
+	assert.NotContains(t, do("status").out, "outdated")
+	s.repeat("reminders", "yearly")
+	s.exec(`DROP VIEW ladder.timers_version_3; ALTER TABLE ladder.recurring DROP span_from, DROP span_for`)
+	status := do("status")
+	assert.Equal(t, 1, status.code)
+	assert.Regexp(t, `No schedule runs until\s+Migrate`, status.out)
+	assert.Contains(t, do("status", "-o", "json").out, `"schedules-blocked"`)
+	assert.Regexp(t, `(?s)No schedule runs until.*owner`, do("inspect").out)
+
+	// A user who has no schedules gets a hint, and no alarm.
+	for _, change := range []string{`DELETE FROM ladder.recurring`, `DROP TABLE ladder.recurring; DROP VIEW ladder.timers_version_2`} {
+		s.exec(change)
+		status = do("status")
+		assert.Zero(t, status.code, change)
+		assert.Contains(t, status.out, "The timer tables are outdated.", change)
+		assert.Contains(t, do("inspect").out, "All is well.", change)
+	}
+}

@@ -13,10 +13,11 @@ const (
 	TimersOverdue    ops.Code = "timers-overdue"
 	TimersUnsendable ops.Code = "timers-unsendable"
 	SchedulesPaused  ops.Code = "schedules-paused"
+	SchedulesBlocked ops.Code = "schedules-blocked"
 )
 
 // TimerProblems judges the fields of a timer.Status.
-func TimerProblems(overdue time.Duration, unsendable, paused int64) (all []ops.Finding) {
+func TimerProblems(overdue time.Duration, unsendable, paused int64, schedulesBlocked bool) (all []ops.Finding) {
 	add := func(severity ops.Severity, code ops.Code, problem, remedy string) {
 		all = append(all, ops.Finding{
 			Severity: severity,
@@ -25,6 +26,9 @@ func TimerProblems(overdue time.Duration, unsendable, paused int64) (all []ops.F
 			Problem:  problem,
 			Remedy:   remedy,
 		})
+	}
+	if schedulesBlocked {
+		add(ops.Error, SchedulesBlocked, "No schedule runs until Migrate has upgraded the timer tables.", "Call `Migrate` of package timer as the owner of the tables.")
 	}
 	if overdue > time.Minute {
 		add(ops.Error, TimersOverdue, "A timer or schedule is overdue by "+commandline.InWords(overdue.Round(time.Second))+".", "Check that a relay is running, and read its log.")
