@@ -10,7 +10,7 @@ import (
 )
 
 // exchangePrefix starts the destinations of [ToExchange], which are stored and must never change.
-// The word "#" makes older relays refuse such a timer, instead of sending it to the parking queue.
+// No ordinary destination can have the word "#", so the two kinds cannot be confused.
 // That word is not the first, because a shell would take it for the start of a comment.
 const exchangePrefix = "exchange.#."
 
@@ -21,9 +21,6 @@ const exchangePrefix = "exchange.#."
 // The rules of [ladder.PublisherConfig].Exchange apply, so a message that matches no binding is
 // dropped. If the name or the routing key is invalid for every ladder, the methods of [Timers]
 // return [ladder.ErrInvalidDestination]. While the exchange is missing, relays keep trying.
-//
-// Upgrade all relays first. A relay from before this function cannot send such a timer, and leaves
-// it in the database, usually as unsendable.
 func ToExchange(exchange, routingKey string) string {
 	if strings.Contains(exchange, "~") {
 		exchange = "~" + exchange // makes the destination invalid, or it would name another exchange

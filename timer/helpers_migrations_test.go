@@ -12,18 +12,16 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
+// tablesOfVersion1 is the script that has created version 1 in users' databases.
+//
 //go:embed testdata/schema-e53f647.sql
-var oldMigration string
+var tablesOfVersion1 string
 
-// oldMigrate is the statement of Migrate in e53f647.
-var oldMigrate = `DO $$ BEGIN IF to_regclass('ladder.handled') IS NULL THEN PERFORM pg_advisory_xact_lock(7161727);
-` + oldMigration + `END IF; END $$`
-
-// newOldSite returns a site with the tables of e53f647.
-func newOldSite(t *testing.T) *site {
+// newSiteOfVersion1 returns a site without the table of schedules.
+func newSiteOfVersion1(t *testing.T) *site {
 	t.Helper()
 	s := newSite(t)
-	s.run(`DROP SCHEMA ladder CASCADE;` + oldMigration)
+	s.run(`DROP SCHEMA ladder CASCADE;` + tablesOfVersion1)
 	return s
 }
 
@@ -45,10 +43,10 @@ func (s *site) awaitLock(table string) {
 	}, testwait.Limit, 5*time.Millisecond)
 }
 
-// newSiteOfVersion2 returns a site with the tables of a564a91.
+// newSiteOfVersion2 returns a site whose schedules lack the columns for spans.
 func newSiteOfVersion2(t *testing.T) *site {
 	t.Helper()
-	s := newOldSite(t)
+	s := newSiteOfVersion1(t)
 	require.NoError(t, s.migrate(timer.ThisRelease()[:2], s.pool))
 	return s
 }

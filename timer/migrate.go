@@ -193,10 +193,11 @@ func (t *Timers) needsMigration(ctx context.Context, db DB, version int) (bool, 
 // timeout expires well before those sessions check for a deadlock. After a timeout, the exception
 // handler releases the attempt's locks, and leaves the caller's transaction usable.
 //
-// An advisory lock, the same in all releases, serializes migrations. After waiting for that lock, a
-// session has a stale catalog cache, and would miss the tables that were created meanwhile. Taking
-// a new table lock refreshes the cache. So pg_relation_size is called only to lock a table briefly.
-// The table is pg_ts_template because hardly anything else uses it.
+// An advisory lock serializes migrations. Its number must not change, because two releases can
+// migrate at once during a deployment. After waiting for that lock, a session has a stale catalog
+// cache, and would miss the tables that were created meanwhile. Taking a new table lock refreshes
+// the cache. So pg_relation_size is called only to lock a table briefly. The table is
+// pg_ts_template because hardly anything else uses it.
 const (
 	beginAttemptSQL = `DECLARE callers_timeout text := current_setting('lock_timeout');
 BEGIN

@@ -38,7 +38,8 @@ package timer
 // column, so it does not show the state. In the last 30 seconds of its backoff, a failed row
 // therefore looks like a leased one, and isBackingOffSQL is false for it.
 //
-// Relays of different releases share the table, so these values must keep their meanings.
+// These values are stored, and two releases share the table during a deployment, so they must keep
+// their meanings.
 
 // rowKeys names rows of the outbox table, with one array for each column of its primary key.
 type rowKeys struct{ destinations, keys, ids []string }

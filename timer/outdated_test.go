@@ -14,7 +14,7 @@ import (
 )
 
 // outdatedSites create the tables as they stood after each step but the last.
-var outdatedSites = map[string]func(*testing.T) *site{"version 1": newOldSite, "version 2": newSiteOfVersion2}
+var outdatedSites = map[string]func(*testing.T) *site{"version 1": newSiteOfVersion1, "version 2": newSiteOfVersion2}
 
 // storeScheduleOfVersion2 stores a monthly schedule, whose next run is on the 15th of February.
 const storeScheduleOfVersion2 = `INSERT INTO ladder.recurring (destination, key, cron, zone, skip_late, next, content_type, headers, body)

@@ -202,7 +202,7 @@ func TestUnreadableSchedulesStayOverdueAndHoldUpNoOthers(t *testing.T) {
 }
 
 func TestSchedulesBeginAfterMigrateAndGrant(t *testing.T) {
-	owner := newOldSite(t)
+	owner := newSiteOfVersion1(t)
 	owner.run(`CREATE ROLE ladder LOGIN PASSWORD 'secret'; GRANT USAGE ON SCHEMA ladder TO ladder;
 		GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA ladder TO ladder`)
 	t.Cleanup(func() {

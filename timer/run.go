@@ -102,7 +102,8 @@ func DueTime(d *ladder.Delivery) (due time.Time, ok bool) {
 	if due, ok := headerTime(d, headerDue); ok {
 		return due, true
 	}
-	return headerTime(d, headerSpanFrom) // older relays omit headerDue; their spans begin at the due time
+	// A run that waits in the outbox or a queue can lack headerDue. Its span begins at the due time.
+	return headerTime(d, headerSpanFrom)
 }
 
 // headerTime parses the time in a header, and returns it in the schedule's zone.

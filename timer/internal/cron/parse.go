@@ -34,8 +34,7 @@ var errFieldCount = errors.New("must have 5 fields (minute, hour, day of month, 
 // Parse accepts the syntax of crontab(5), with the extensions of robfig/cron and Spring. It refuses
 // an expression that uses an extension if well-known cron dialects disagree on the meaning.
 //
-// Expressions are stored in a database that all releases of this library share. So once a release
-// has accepted an expression, the expression's meaning must never change.
+// Expressions are stored, so the meaning of an expression that Parse accepts must never change.
 func Parse(expression, zone string) (Schedule, error) {
 	location, err := Zone(zone)
 	if err != nil {
