@@ -19,7 +19,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/rabbitladder/ladder/internal/text/textfile"
+	"github.com/rabbitladder/ladder/internal/text/content"
 )
 
 // defaultConfig is the default of --config. If this file is missing, that is not an error.
@@ -170,14 +170,14 @@ const (
 // parseConfig returns the settings of a file by key. An error names the line and the cause, but
 // never quotes a value, which could be a password.
 func parseConfig(file []byte) (map[string]setting, error) {
-	text, err := textfile.Decode(file)
+	text, err := decodeText(file)
 	if err != nil {
 		return nil, err
 	}
 	text = bytes.TrimRight(text, jsonSpace)
 	if !json.Valid(text) {
 		offset, cause := findSyntaxError(string(text))
-		return nil, fmt.Errorf("line %d: %s", textfile.Line(text, offset), cause)
+		return nil, fmt.Errorf("line %d: %s", content.Line(text, offset), cause)
 	}
 	d := json.NewDecoder(bytes.NewReader(text))
 	line := 1

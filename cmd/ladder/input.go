@@ -1,12 +1,19 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"slices"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
+	"github.com/rabbitladder/ladder/internal/text/content"
 )
 
 // Size limits of the command's inputs.
@@ -112,4 +119,18 @@ func readInput(ctx context.Context, path string, in io.Reader, limit int) ([]byt
 		return interruptibly(ctx.Done(), func() ([]byte, error) { return readAll(in, limit) })
 	}
 	return readFile(ctx.Done(), path, limit)
+}
+
+// decodeText returns the text of a file in UTF-8, without a byte order mark. The file must be
+// UTF-8, or UTF-16 with such a mark.
+func decodeText(file []byte) ([]byte, error) {
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), file)
+	if err != nil {
+		return nil, err
+	}
+	// x/text silently turns damaged UTF-16 into U+FFFD, so make that character invalid again.
+	if !utf8.Valid(file) {
+		text = bytes.ReplaceAll(text, []byte("\ufffd"), []byte("\xff"))
+	}
+	return text, content.CheckText(text)
 }

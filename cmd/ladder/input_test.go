@@ -74,3 +74,29 @@ func TestLongArgumentsAreCutInErrors(t *testing.T) {
 		assert.NotContains(t, r.err, "\ufffd")
 	}
 }
+
+func TestDecodeTextNeverChangesACharacter(t *testing.T) {
+	t.Parallel()
+	for file, want := range map[string]string{
+		"":                                 "",
+		"ü\r\n\ufffd":                      "ü\r\n\ufffd",
+		"\ufeffü\ufffd":                    "ü\ufffd",
+		"\xff\xfe\xfc\x00\x3d\xd8\x00\xde": "ü😀",
+		"\xfe\xff\x00\xfc\xd8\x3d\xde\x00": "ü😀",
+	} {
+		text, err := decodeText([]byte(file))
+		require.NoError(t, err, "%q", file)
+		assert.Equal(t, want, string(text))
+	}
+	for name, file := range map[string]string{
+		"Windows-1252":              "\nM\xfcller",
+		"Windows-1252 after a mark": "\ufeff\nM\xfcller",
+		"UTF-16 without a mark":     "\n\x00{\x00}\x00",
+		"half a code unit":          "\xff\xfe\n\x00x",
+		"half a pair":               "\xff\xfe\n\x00\x3d\xd8x\x00",
+		"a zero in UTF-16":          "\xff\xfe\n\x00\x00\x00",
+	} {
+		_, err := decodeText([]byte(file))
+		require.EqualError(t, err, "line 2: the text is not UTF-8: save the file as UTF-8", name)
+	}
+}

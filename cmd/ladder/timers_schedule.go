@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -18,7 +19,7 @@ import (
 
 type timersScheduleCommand struct {
 	Destination string  `arg:"" help:"The destination of the timers."`
-	File        *string `arg:"" optional:"" help:"A file with one JSON object on each line. Default: the standard input."`
+	File        *string `arg:"" optional:"" help:"A file in UTF-8 with one JSON object on each line. Default: the standard input."`
 	IfAbsent    bool    `help:"Keep timers that wait or are unsendable, instead of replacing them."`
 	noteFlag
 	ignoredYesFlag
@@ -135,8 +136,18 @@ func (c *timersScheduleCommand) read(ctx context.Context, in io.Reader) ([]timer
 		defer func() { _ = file.Close() }()
 		in = file
 	}
+	input, err := readAll(in, maxTimersInputBytes)
+	if errors.As(err, new(tooLargeError)) {
+		return nil, fmt.Errorf("the input %w: split it", err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if input, err = decodeText(input); err != nil {
+		return nil, err
+	}
 	var all []timer.Timer
-	err = timerlines.Read(in, maxTimersInputBytes, time.Now(), func(line timerlines.Timer) error {
+	err = timerlines.Read(bytes.NewReader(input), maxTimersInputBytes, time.Now(), func(line timerlines.Timer) error {
 		if len(all) == timer.MaxBatch {
 			return fmt.Errorf("the input must have at most %d timers: split it", timer.MaxBatch)
 		}

@@ -1,11 +1,13 @@
 package main
 
 import (
+	"encoding/binary"
 	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
 	"time"
+	"unicode/utf16"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -34,6 +36,17 @@ func TestTimersAreScheduled(t *testing.T) {
 	assert.Equal(t, 2, s.feed("", file+".missing").code)
 }
 
+func TestTimersFromAFileInUTF16(t *testing.T) {
+	t.Parallel()
+	s := newTimerFixture(t)
+	wide, err := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune(`{"key": "Müller", "delay": "1h"}`+"\r\n")))
+	require.NoError(t, err)
+	assert.Contains(t, s.feed(string(wide)).err, "nothing was stored: line 1: the text is not UTF-8")
+	require.Empty(t, s.listed())
+	require.Zero(t, s.feed("\xff\xfe"+string(wide)).code)
+	assert.Equal(t, "Müller", s.listed()[0].Key)
+}
+
 func TestIfAbsentIgnoresTimersThatAreBeingSent(t *testing.T) {
 	t.Parallel()
 	s := newTimerFixture(t)
@@ -53,7 +66,7 @@ func TestWrongLinesStoreNothing(t *testing.T) {
 		timely + `"at": "2100-01-01"}`:               `either "at" or "delay"`,
 		timely + `"body": 7}`:                        "must be text",
 		timely + `"body": "\ud83d"}`:                 "half a character",
-		timely + `"body": "` + "\xfc" + `"}`:         "neither UTF-8 nor UTF-16",
+		timely + `"body": "` + "\xfc" + `"}`:         "not UTF-8",
 		timely + `"headers": {"a": null}}`:           "must be text",
 		timely + `"headers": []}`:                    "must be an object",
 		timely + `"headers": {"CC": "a"}}`:           "header CC",

@@ -2,20 +2,18 @@ package content
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"unicode/utf8"
-
-	"github.com/rabbitladder/ladder/internal/text/textfile"
 )
 
 // IsText reports whether a body is text in UTF-8.
 func IsText(body []byte) bool { return utf8.Valid(body) && bytes.IndexByte(body, 0) < 0 }
 
-// Text prepares a body for display. It calls [Decode], converts UTF-16 to UTF-8, and drops a byte
-// order mark.
+// Text prepares a body for display. It calls [Decode], and drops a byte order mark. It converts
+// UTF-16 to UTF-8 if the body has such a mark, or if the message declares UTF-16.
 func Text(contentType, encoding string, body []byte) ([]byte, error) {
 	body, err := Decode(encoding, body)
 	if err != nil {
@@ -43,21 +41,18 @@ func charsetOf(contentType string) string {
 }
 
 // toUTF8 converts a decompressed body from UTF-16 to UTF-8, and fails for character sets that it
-// cannot convert. A body with no declared or detectable character set is returned unchanged.
+// cannot convert. A body with no mark and no declared character set is returned unchanged.
 func toUTF8(contentType, encoding string, body []byte) ([]byte, error) {
 	charset := charsetOf(contentType)
 	byType, byEncoding := parseEncoding(charset), parseEncoding(encoding)
+	order := cmp.Or(markedOrder(body), byType.order, byEncoding.order)
 	switch {
 	case len(body) == 0:
 		return body, nil
-	case hasBOM(body) && !bytes.HasPrefix(body, []byte("\ufeff")), looksLikeUTF16Or32(body):
-		return fromUTF16(body)
-	case byType.bom != "":
-		return fromUTF16(append([]byte(byType.bom), body...))
-	case byEncoding.bom != "":
-		return fromUTF16(append([]byte(byEncoding.bom), body...))
+	case order != unknownOrder:
+		return utf16Text(body, order)
 	case byType.utf16 || byEncoding.utf16:
-		return nil, errors.New("it is labeled as UTF-16, but its byte order is unknown")
+		return utf16Text(body, orderOfFirstCharacter(body))
 	case byType.unknown, byType.legacyCharset && !utf8.Valid(body):
 		return nil, fmt.Errorf("its character set is %q, and only UTF-8 and UTF-16 can be searched", charset)
 	case byEncoding.legacyCharset && !utf8.Valid(body):
@@ -66,41 +61,29 @@ func toUTF8(contentType, encoding string, body []byte) ([]byte, error) {
 	return body, nil
 }
 
-func fromUTF16(body []byte) ([]byte, error) {
-	text, err := textfile.Decode(body)
-	if err != nil {
+// orderOfFirstCharacter returns the byte order of UTF-16 that begins with an ASCII character. The
+// label "utf-16" states no order: it is big-endian by the standard, but little-endian in .NET.
+func orderOfFirstCharacter(body []byte) byteOrder {
+	switch bytes.IndexByte(body, 0) {
+	case 0:
+		return bigEndian
+	case 1:
+		return littleEndian
+	}
+	return unknownOrder
+}
+
+func utf16Text(body []byte, order byteOrder) ([]byte, error) {
+	if order == unknownOrder {
+		return nil, errors.New("it is labeled as UTF-16, but its byte order is unknown")
+	}
+	text := fromUTF16(body, order, notUTF8)
+	if !IsText(text) {
 		return nil, errors.New("it is UTF-32 or damaged UTF-16")
 	}
-	return text, nil
+	return TrimBOM(text), nil
 }
 
 func hasBOM(body []byte) bool {
-	marks := []string{"\ufeff", "\xff\xfe", "\xfe\xff", "\x00\x00\xfe\xff"}
-	return slices.ContainsFunc(marks, func(mark string) bool { return bytes.HasPrefix(body, []byte(mark)) })
-}
-
-// looksLikeUTF16Or32 reports whether a body begins with two ASCII characters in UTF-16 or UTF-32.
-func looksLikeUTF16Or32(body []byte) bool {
-	const characters = 2
-	forms := []struct{ width, at int }{
-		{width: 2, at: 0}, // UTF-16LE
-		{width: 2, at: 1}, // UTF-16BE
-		{width: 4, at: 0}, // UTF-32LE
-		{width: 4, at: 3}, // UTF-32BE
-	}
-	for _, form := range forms {
-		matches := len(body) >= characters*form.width && len(body)%form.width == 0
-		for i := 0; matches && i < characters*form.width; i++ {
-			if c := body[i]; i%form.width == form.at {
-				isPrintable := ' ' <= c && c <= '~'
-				matches = isPrintable || c == '\n' || c == '\r' || c == '\t'
-			} else {
-				matches = c == 0
-			}
-		}
-		if matches {
-			return true
-		}
-	}
-	return false
+	return bytes.HasPrefix(body, []byte("\ufeff")) || markedOrder(body) != unknownOrder
 }

@@ -24,7 +24,7 @@ type contentEncoding struct {
 	compression   string // "gzip", "deflate" or ""
 	legacyCharset bool   // the character set, such as Latin-1, matches UTF-8 only for ASCII
 	utf16         bool
-	bom           string // the byte-order mark of UTF-16, if the property names the byte order
+	order         byteOrder // of UTF-16, if the property names it
 	unknown       bool
 }
 
@@ -38,10 +38,10 @@ func parseEncoding(encoding string) (enc contentEncoding) {
 			enc.utf16 = true
 		case word == "utf-16le" || word == "utf16le":
 			enc.utf16 = true
-			enc.bom = "\xff\xfe"
+			enc.order = littleEndian
 		case word == "utf-16be" || word == "utf16be":
 			enc.utf16 = true
-			enc.bom = "\xfe\xff"
+			enc.order = bigEndian
 		case word == "gzip" && enc.compression == "":
 			enc.compression = "gzip"
 		case (word == "deflate" || word == "zlib") && enc.compression == "":
@@ -71,8 +71,8 @@ func Decode(encoding string, body []byte) ([]byte, error) {
 
 // Searchable returns the forms of a body that a search should look at. There is always at least one
 // form, even if err is not nil. Searchable decodes like [Text], and also detects undeclared
-// compression, which Celery uses. A body that looks like UTF-16 might be something else, so it is
-// returned both converted and unconverted.
+// compression, which Celery uses. A mark or a declaration of UTF-16 can be wrong, so the last form
+// is always the unconverted body.
 func Searchable(contentType, encoding string, body []byte) (forms [][]byte, err error) {
 	if body, err = Decode(encoding, body); err != nil {
 		return [][]byte{body}, err

@@ -10,8 +10,8 @@ import (
 	"fmt"
 	"io"
 	"strings"
-
-	"github.com/rabbitladder/ladder/internal/text/textfile"
+	"unicode"
+	"unicode/utf8"
 )
 
 // Replace encodes a new body so that it matches the message's content type, content encoding and
@@ -49,15 +49,15 @@ func normalizeBody(contentType string, enc contentEncoding, old, body []byte) ([
 	declared := declaresJSON(contentType)
 	charset := parseEncoding(charsetOf(contentType))
 	if enc.legacyCharset || charset.legacyCharset || charset.utf16 || charset.unknown {
-		return body, nil
+		return body, checkKeepsCharset(charset, old, body)
 	}
 	checked := declared && (json.Valid(old) || hasBOM(body))
 	var err error
 	switch {
 	case declared && !IsText(old) && !IsText(body) && !hasBOM(body): // both bodies are binary despite the JSON type, perhaps encrypted
 		return body, nil
-	case declared, hasBOM(body) && IsText(old), IsText(old) && isUTF16JSON(body):
-		if body, err = textfile.Decode(body); err != nil {
+	case declared, replacesText(contentType, old, body):
+		if body, err = FileText(body); err != nil {
 			return nil, fmt.Errorf("the new body: %w", err)
 		}
 		if len(body) == 0 {
@@ -69,6 +69,43 @@ func normalizeBody(contentType string, enc contentEncoding, old, body []byte) ([
 	}
 	return body, CheckJSON(contentType, old, body)
 }
+
+// checkKeepsCharset checks the new body of a message that declares a character set other than
+// UTF-8. It refuses UTF-8, which a consumer would misread, unless the old body shows that the
+// declaration is wrong.
+func checkKeepsCharset(charset contentEncoding, old, body []byte) error {
+	isUTF8 := func(text []byte) bool { return IsText(text) && !isASCII(text) }
+	if charset.utf16 {
+		isUTF8 = IsText
+	}
+	if isUTF8(body) && !isUTF8(old) {
+		return errors.New("the new body is UTF-8, but the message declares another character set: pass a file in that character set")
+	}
+	return nil
+}
+
+// replacesText reports whether the old body is UTF-8 text, and the new one is meant as text too.
+// Short binary bodies, such as protobuf, can be valid UTF-8, but have control characters.
+func replacesText(contentType string, old, body []byte) bool {
+	if !IsText(old) {
+		return false
+	}
+	if hasBOM(body) {
+		return true
+	}
+	if len(old) == 0 || hasControlCharacter(old) {
+		return false
+	}
+	mayBeBinary := contentType != "" && !strings.HasPrefix(strings.ToLower(contentType), "text/")
+	return !mayBeBinary || !hasControlCharacter(body)
+}
+
+// hasControlCharacter ignores white space, and the zero bytes that text has in UTF-16.
+func hasControlCharacter(body []byte) bool {
+	return bytes.ContainsFunc(body, func(r rune) bool { return 0 < r && r < ' ' && !unicode.IsSpace(r) })
+}
+
+func isASCII(text []byte) bool { return utf8.RuneCount(text) == len(text) }
 
 func declaresJSON(contentType string) bool {
 	kind, _, _ := strings.Cut(strings.ToLower(contentType), ";")
@@ -83,18 +120,13 @@ func CheckJSON(contentType string, old, body []byte) error {
 		return nil
 	}
 	if wrong, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(body, new(json.RawMessage))); ok {
-		return fmt.Errorf("the body must be JSON, but line %d has an error: %w", textfile.Line(body, int(wrong.Offset)), wrong)
+		return fmt.Errorf("the body must be JSON, but line %d has an error: %w", Line(body, int(wrong.Offset)), wrong)
 	}
 	return nil
 }
 
 // isJSONDocument reports whether a body is an object or a list in JSON.
 func isJSONDocument(body []byte) bool { return json.Valid(body) && bytes.ContainsAny(body, "{[") }
-
-func isUTF16JSON(body []byte) bool {
-	text, err := textfile.Decode(body)
-	return err == nil && !IsText(body) && isJSONDocument(text)
-}
 
 // compress compresses body. Deflate data gets a zlib header, unless the old body was raw deflate.
 func compress(compression string, old, body []byte) ([]byte, error) {

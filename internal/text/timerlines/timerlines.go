@@ -13,10 +13,9 @@ import (
 	"regexp"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/rabbitladder/ladder/internal/text/commandline"
-	"github.com/rabbitladder/ladder/internal/text/textfile"
+	"github.com/rabbitladder/ladder/internal/text/content"
 )
 
 // Example is a valid line.
@@ -59,14 +58,10 @@ func Read(in io.Reader, maxBytes int, now time.Time, fn func(Timer) error) error
 // maxLineBytes is enough for the largest timer, even if JSON escapes each of its characters.
 const maxLineBytes = 4 << 20
 
-// eachLine calls fn with each non-blank line, converted to UTF-8. It returns the first error, with
+// eachLine calls fn with each non-blank line, which must be UTF-8. It returns the first error, with
 // its line number. More than maxBytes of text is an error.
 func eachLine(in io.Reader, maxBytes int, fn func(number int, line []byte) error) error {
-	text, err := textfile.NewReader(in)
-	if err != nil {
-		return err
-	}
-	lines := bufio.NewScanner(text)
+	lines := bufio.NewScanner(in)
 	lines.Buffer(nil, maxLineBytes)
 	number := 1
 	size := 0
@@ -77,8 +72,8 @@ func eachLine(in io.Reader, maxBytes int, fn func(number int, line []byte) error
 		switch {
 		case size > maxBytes:
 			return fmt.Errorf("line %d: the input must have at most %d MiB: split it", number, maxBytes>>20)
-		case !utf8.Valid(line):
-			return fmt.Errorf("line %d: %w", number, textfile.ErrEncoding)
+		case !content.IsText(line):
+			return fmt.Errorf("line %d: %w", number, content.ErrEncoding)
 		case len(line) > 0:
 			if err := fn(number, line); err != nil {
 				return fmt.Errorf("line %d: %w", number, err)

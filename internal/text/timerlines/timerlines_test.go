@@ -1,7 +1,6 @@
 package timerlines
 
 import (
-	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -9,22 +8,13 @@ import (
 	"testing"
 	"testing/iotest"
 	"time"
-	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
-func inUTF16(order binary.AppendByteOrder, text string) string {
-	var encoded []byte
-	for _, unit := range utf16.Encode([]rune(text)) {
-		encoded = order.AppendUint16(encoded, unit)
-	}
-	return string(encoded)
-}
-
-func TestLinesInAnyEncoding(t *testing.T) {
+func TestLinesMustBeUTF8(t *testing.T) {
 	t.Parallel()
 	read := func(input string) (lines []string, err error) {
 		err = eachLine(iotest.OneByteReader(strings.NewReader(input)), 64<<20, func(number int, line []byte) error {
@@ -36,15 +26,13 @@ func TestLinesInAnyEncoding(t *testing.T) {
 	const clean = "{ü\u010a\u0a01}\n \n{😀}" // two characters contain the byte of a line feed
 	windows := "\ufeff" + strings.ReplaceAll(clean, "\n", "\r\n") + "\r\n\r\n"
 	for _, text := range []string{clean, windows} {
-		for _, input := range []string{text, inUTF16(binary.LittleEndian, text), inUTF16(binary.BigEndian, text)} {
-			lines, err := read(input)
-			require.NoError(t, err)
-			assert.Equal(t, []string{"1 {ü\u010a\u0a01}", "3 {😀}"}, lines)
-		}
+		lines, err := read(text)
+		require.NoError(t, err)
+		assert.Equal(t, []string{"1 {ü\u010a\u0a01}", "3 {😀}"}, lines)
 	}
-	for _, damage := range []string{"x", "\x3d\xd8", "\x3d\xd8\n\x00"} {
-		_, err := read(inUTF16(binary.LittleEndian, clean) + damage)
-		require.ErrorContains(t, err, "line 3: the text is neither")
+	for _, damage := range []string{"\xfc", "\x00"} {
+		_, err := read(clean + damage)
+		require.ErrorContains(t, err, "line 3: the text is not UTF-8")
 	}
 }
 
@@ -115,7 +103,6 @@ func FuzzRead(f *testing.F) {
 	f.Add(Example + "\n" + Example)
 	f.Add(`{"key": 9007199254740993, "delay": ".5d", "body": {"id": [7]}}`)
 	f.Add(`{"key": "\ud83d", "at": "2027-01-02T15:04:05Z"}`)
-	f.Add(inUTF16(binary.BigEndian, "\ufeff"+Example))
 	now := time.Date(2026, 12, 24, 9, 0, 0, 0, time.FixedZone("", 3600))
 	f.Fuzz(func(t *testing.T, input string) {
 		read := func(input string) (all []Timer, err error) {
@@ -143,11 +130,6 @@ func FuzzRead(f *testing.F) {
 			if json.Unmarshal([]byte(input), &standard) == nil { // the input is one line in UTF-8
 				require.Equal(t, [2]string{textOf(standard.Key), textOf(standard.Body)}, [2]string{line.Key, string(line.Body)})
 			}
-		}
-		if utf8.ValidString(input) && !strings.Contains(input, "\x00") { // it is not UTF-16 already
-			same, err := read(inUTF16(binary.LittleEndian, "\ufeff"+input))
-			require.NoError(t, err)
-			require.Equal(t, all, same)
 		}
 	})
 }

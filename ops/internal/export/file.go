@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/text/textfile"
+	"github.com/rabbitladder/ladder/internal/text/content"
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
@@ -37,16 +37,16 @@ type File struct {
 // A span is a range of byte offsets in File.text.
 type span struct{ from, to int }
 
-// Parse reads an export in UTF-8 or UTF-16.
+// Parse reads an export in UTF-8, or in UTF-16 with a byte order mark.
 func Parse(file []byte) (*File, error) {
-	text, err := textfile.Decode(file)
+	text, err := content.FileText(file)
 	if err != nil {
 		return nil, err
 	}
 	f := &File{text: bytes.TrimRight(text, " \t\r\n"), defined: map[Reference]bool{}}
 	if err := json.Unmarshal(f.text, new(struct{})); err != nil {
 		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-			err = fmt.Errorf("line %d: %w", textfile.Line(f.text, int(syntax.Offset)), err)
+			err = fmt.Errorf("line %d: %w", content.Line(f.text, int(syntax.Offset)), err)
 		}
 		return nil, err
 	}

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/rabbitladder/ladder/internal/text/textfile"
+	"github.com/rabbitladder/ladder/internal/text/content"
 )
 
 // valueSpans locates the values of a valid JSON object, by key. A json.Decoder would copy them.
@@ -46,7 +46,7 @@ func decodeEach[T object | binding | parameter](text []byte, list span, f func(T
 	if first, _ := d.Token(); first == nil {
 		return nil
 	} else if first != json.Delim('[') {
-		return fmt.Errorf("line %d: a list is expected", textfile.Line(text, list.from))
+		return fmt.Errorf("line %d: a list is expected", content.Line(text, list.from))
 	}
 	for d.More() {
 		var element T

@@ -1,0 +1,73 @@
+package content
+
+import (
+	"bytes"
+	"encoding/binary"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// A byteOrder is the order of the two bytes of a code unit in UTF-16.
+type byteOrder int
+
+const (
+	unknownOrder byteOrder = iota
+	littleEndian
+	bigEndian
+)
+
+// markedOrder returns the order that a body's byte order mark states, if it has one of UTF-16.
+func markedOrder(body []byte) byteOrder {
+	switch {
+	case bytes.HasPrefix(body, []byte("\xff\xfe")):
+		return littleEndian
+	case bytes.HasPrefix(body, []byte("\xfe\xff")):
+		return bigEndian
+	}
+	return unknownOrder
+}
+
+// UTF16Readings returns the texts that a body would be in UTF-16, in both byte orders. A search
+// needs them because .NET and Java programs can send UTF-16 without saying so. There are none if a
+// mark states the order, or if the body lacks the zero byte that each ASCII character has in UTF-16.
+func UTF16Readings(body []byte) [][]byte {
+	if bytes.IndexByte(body, 0) < 0 || markedOrder(body) != unknownOrder {
+		return nil
+	}
+	return [][]byte{
+		fromUTF16(body, littleEndian, "\ufffd"),
+		fromUTF16(body, bigEndian, "\ufffd"),
+	}
+}
+
+// notUTF8 is a replacement for damaged UTF-16 that makes [IsText] false.
+const notUTF8 = "\xff"
+
+// fromUTF16 converts a body to UTF-8, and writes the replacement for each half of a character.
+func fromUTF16(body []byte, order byteOrder, replacement string) []byte {
+	const unitBytes = 2
+	first := func() rune {
+		if order == bigEndian {
+			return rune(binary.BigEndian.Uint16(body))
+		}
+		return rune(binary.LittleEndian.Uint16(body))
+	}
+	text := make([]byte, 0, len(body)+len(body)/2) // UTF-8 takes up to three bytes for two
+	for len(body) >= unitBytes {
+		r := first()
+		body = body[unitBytes:]
+		if utf16.IsSurrogate(r) {
+			if len(body) < unitBytes || utf16.DecodeRune(r, first()) == utf8.RuneError {
+				text = append(text, replacement...)
+				continue
+			}
+			r = utf16.DecodeRune(r, first())
+			body = body[unitBytes:]
+		}
+		text = utf8.AppendRune(text, r)
+	}
+	if len(body) > 0 {
+		text = append(text, replacement...)
+	}
+	return text
+}
