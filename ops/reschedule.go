@@ -72,14 +72,21 @@ func (r *rescheduler) run(ctx context.Context, f func(*session.Session) error) (
 		closeErr := r.publisher.Close(context.WithoutCancel(ctx))
 		err = errors.Join(err, closeErr)
 	}()
-	return r.from.client.WithSession(ctx, func(s *session.Session) error {
+	pass := func(s *session.Session) error {
 		// Make sure that the broker receives all acknowledgements.
 		defer session.Linger(context.WithoutCancel(ctx), s.Channel)
+		return f(s)
+	}
+	err = r.from.client.WithSession(ctx, func(s *session.Session) error {
 		if err := r.lock(ctx, s); err != nil {
 			return err
 		}
-		return f(s)
+		return pass(s)
 	})
+	if errors.Is(err, broker.ErrClassicDisabled) && !r.mode.isScan() {
+		return r.from.client.WithSession(ctx, pass)
+	}
+	return err
 }
 
 // lock keeps other passes out until s is closed. They would move messages behind the back of a

@@ -72,7 +72,7 @@ func WrapError(ctx context.Context, what string, err error) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("ladder: %s: %w", what, context.Cause(ctx))
 	}
-	if _, ok := AsRefusal(err); !ok {
+	if _, ok := AsRefusal(err); !ok && !errors.Is(err, ErrClassicDisabled) {
 		err = fmt.Errorf("%w: %w", ladder.ErrNotConnected, err)
 	}
 	return fmt.Errorf("ladder: %s: %w", what, err)

@@ -220,7 +220,7 @@ func (c *Client) declareProbeQueue(ctx context.Context, s *session.Session) (nam
 	name = c.Ladder.String() + ".probe-" + strings.ToLower(rand.Text())
 	err = s.Pipeline(ctx, func(ch *amqp.Channel, _ bool) error {
 		_, err := ch.QueueDeclare(name, false, true, true, false, amqp.Table{"x-queue-type": string(ladder.Classic)})
-		return err
+		return ExplainClassic(err)
 	})
 	if err != nil {
 		return "", WrapError(ctx, "declare queue "+name, err)
