@@ -2,12 +2,17 @@ package ladder
 
 import (
 	"context"
+	"log/slog"
+	"maps"
 	"testing"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/confirm"
+	"github.com/rabbitladder/ladder/internal/wire"
 )
 
 func TestHung(t *testing.T) {
@@ -56,3 +61,64 @@ func TestHandlingAllocations(t *testing.T) { //nolint:paralleltest // see above
 type acceptingAcknowledger struct{ amqp.Acknowledger }
 
 func (acceptingAcknowledger) Ack(uint64, bool) error { return nil }
+
+// stamped returns a message as a broker with the outgoing timestamp interceptor delivers it.
+func stamped(msg amqp.Publishing, sent int64) amqp.Delivery {
+	headers := amqp.Table{}
+	maps.Copy(headers, msg.Headers)
+	delete(headers, "BCC")
+	headers["x-opt-rabbitmq-sent-time"] = sent
+	return amqp.Delivery{
+		RoutingKey: trialQueue,
+		MessageId:  msg.MessageId,
+		Timestamp:  msg.Timestamp,
+		UserId:     msg.UserId,
+		Headers:    headers,
+	}
+}
+
+func TestRetryKeepsItsUserIfDeliveriesAreStamped(t *testing.T) {
+	t.Parallel()
+	l, err := New(Config{})
+	require.NoError(t, err)
+	trial := newDeliveryTrial(t, l, confirm.Peer{User: "billing", FrameSize: 4096}, ConsumerConfig{SigningKey: "a key of 16 bytes or more"}, assert.AnError)
+	trial.handle(stamped(amqp.Publishing{UserId: "alice"}, 1))
+	retry := trial.sender.stored[0]
+	retry.UserId = "" // as if the broker had refused the copy with another user
+	assert.NotContains(t, retry.Headers, "x-opt-rabbitmq-sent-time")
+	assert.Equal(t, "alice", trial.worker.Receive(new(stamped(retry, 2))).(*receivedMessage).delivery.UserId)
+}
+
+// A message can have a stamp from another broker, such as the source of a shovel. Stored signatures
+// cover that stamp.
+func TestStoredProofThatCoversAStampIsValid(t *testing.T) {
+	t.Parallel()
+	l, err := New(Config{})
+	require.NoError(t, err)
+	config := ConsumerConfig{Queue: trialQueue, Connection: &Connection{Logger: slog.New(slog.DiscardHandler)}, SigningKey: "a key of 16 bytes or more"}
+	w, _, err := internals{}.NewWorker(l, config, nil, nil)
+	require.NoError(t, err)
+	stored := amqp.Publishing{Headers: amqp.Table{}}
+	origin := wire.Origin{User: "alice", Destination: trialQueue, Proof: "nQCGrUtRwrSFrWeG5BC0pnv3DYVTH_6a5uCoePdmNeA"}
+	origin.AddTo(stored.Headers)
+	for sent, want := range map[int64]string{1: "alice", 2: ""} {
+		assert.Equal(t, want, w.Receive(new(stamped(stored, sent))).(*receivedMessage).delivery.UserId)
+	}
+}
+
+func TestHandlerSeesTheStampOfItsDelivery(t *testing.T) {
+	t.Parallel()
+	l, err := New(Config{})
+	require.NoError(t, err)
+	var seen amqp.Table
+	handler := func(_ context.Context, d *Delivery) error {
+		seen = d.Headers
+		return nil
+	}
+	w, _, err := internals{}.NewWorker(l, ConsumerConfig{Queue: trialQueue}, handler, nil)
+	require.NoError(t, err)
+	raw := stamped(amqp.Publishing{}, 17)
+	raw.Acknowledger = acceptingAcknowledger{}
+	w.Handle(t.Context(), raw)
+	assert.Equal(t, amqp.Table{"x-opt-rabbitmq-sent-time": int64(17)}, seen)
+}

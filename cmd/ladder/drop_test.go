@@ -84,6 +84,38 @@ func TestDropDeletesOnlyCountedMessages(t *testing.T) {
 	})
 }
 
+func TestFaultDropOnABrokerThatStampsDeliveries(t *testing.T) {
+	t.Parallel()
+	broker := brokertest.WithStampedDeliveries(t)
+	address := broker.VHost(t)
+	flags := []string{"--levels=1", "--unit=100ms", "--url", address, "--management-url", broker.ManagementURL(), patient}
+	do, ch := succeeding(t, flags), channel(t, address)
+	do("declare --consumer mailer=mail")
+	do("delayed stop --all --yes") // declares the queue
+	add := func(queue, tenant string) {
+		headers := amqp.Table{ladder.HeaderFailureQueue: "mailer", "x-opt-tenant": tenant}
+		require.NoError(t, ch.Publish("", queue, false, false, amqp.Publishing{Headers: headers}))
+	}
+	for drop, queue := range map[string]string{
+		"failed drop mailer": "mailer.failed",
+		"parking drop":       "ladder.1x100ms.parking",
+		"stopped drop":       "ladder.1x100ms.stopped",
+	} {
+		add(queue, "counted")
+		fixture.WaitForCount(t, address, queue, 1)
+		r := confirmAfter(t, flags, drop+" --note=n", func() {
+			add(queue, "late")
+			fixture.WaitForCount(t, address, queue, 2)
+		})
+		require.Contains(t, r.out, "dropped 1, kept 1\n", drop)
+		fixture.WaitForCount(t, address, queue, 1)
+		kept, _, err := ch.Get(queue, true)
+		require.NoError(t, err)
+		assert.Equal(t, "late", kept.Headers["x-opt-tenant"], drop)
+		assert.Contains(t, kept.Headers, "x-opt-rabbitmq-sent-time")
+	}
+}
+
 func TestDropDeletesAsManyTwinsAsItHasCounted(t *testing.T) {
 	t.Parallel()
 	onEachDrop(t, func(t *testing.T, s dropFixture) {

@@ -16,6 +16,10 @@ import (
 // value is an int64 in Unix milliseconds.
 const HeaderDeliveryTime = "x-opt-delivery-time"
 
+// HeaderSentTime is when the broker has delivered a message, so each delivery has another value.
+// RabbitMQ sets it if message_interceptors.outgoing.timestamp.enabled is on.
+const HeaderSentTime = "x-opt-rabbitmq-sent-time"
+
 // HeaderHandledIn names the queue that a message was consumed from. The consumer adds this header
 // only to the copy that the handler gets. A publisher that sees the header therefore knows that a
 // handler has copied the headers of a received message.
@@ -49,7 +53,7 @@ func IsReserved(key string) bool { return strings.HasPrefix(key, "ladder-") || k
 // cycle and drops the message. An old HeaderDeliveryTime could delay a message for too long.
 func IsBrokerHeader(key string) bool {
 	switch key {
-	case "x-death", "x-delivery-count", "x-acquired-count", HeaderDeliveryTime:
+	case "x-death", "x-delivery-count", "x-acquired-count", HeaderDeliveryTime, HeaderSentTime:
 		return true
 	}
 	return strings.HasPrefix(key, "x-first-death-") || strings.HasPrefix(key, "x-last-death-")

@@ -191,6 +191,20 @@ func WithRelaxedChecks(tb testing.TB) *Broker {
 	return broker
 }
 
+// WithStampedDeliveries is like [Private], for a broker with the setting
+// message_interceptors.outgoing.timestamp.enabled. It skips the test before RabbitMQ 4.2.
+func WithStampedDeliveries(tb testing.TB) *Broker {
+	tb.Helper()
+	if version.Before(For(tb).Broker.Version(), 4, 2, 0) {
+		tb.Skip("before RabbitMQ 4.2, there is no interceptor for deliveries")
+	}
+	broker := Private(tb)
+	if err := broker.Eval(testwait.Context(tb), "ok = rabbit_msg_interceptor:add([{rabbit_msg_interceptor_timestamp, #{outgoing => true}}])."); err != nil {
+		tb.Fatal(err)
+	}
+	return broker
+}
+
 // Controlled returns a broker for tests that need [Broker.Ctl]. All tests of the package share it,
 // because a start takes seconds. Each test must use its own virtual host. A test with effects on
 // others, such as an alarm, must not call t.Parallel and must undo its changes. Without a broker,
