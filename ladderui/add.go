@@ -104,9 +104,8 @@ func parseTimerLines(form url.Values) (all []timer.Timer, lines []int, err error
 	if err != nil {
 		return nil, nil, err
 	}
-	text := strings.NewReader(form.Get("lines"))
 	now := time.Now().In(zone)
-	err = timerlines.Read(text, maxPastedMiB<<20, now, func(t timerlines.Timer) error {
+	err = timerlines.Read([]byte(form.Get("lines")), now, func(t timerlines.Timer) error {
 		lines = append(lines, t.Line)
 		all = append(all, timer.Timer{
 			Destination: form.Get("destination"),

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -147,7 +146,7 @@ func (c *timersScheduleCommand) read(ctx context.Context, in io.Reader) ([]timer
 		return nil, err
 	}
 	var all []timer.Timer
-	err = timerlines.Read(bytes.NewReader(input), maxTimersInputBytes, time.Now(), func(line timerlines.Timer) error {
+	err = timerlines.Read(input, time.Now(), func(line timerlines.Timer) error {
 		if len(all) == timer.MaxBatch {
 			return fmt.Errorf("the input must have at most %d timers: split it", timer.MaxBatch)
 		}

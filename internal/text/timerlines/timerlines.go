@@ -3,13 +3,11 @@
 package timerlines
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"regexp"
 	"strings"
 	"time"
@@ -32,12 +30,12 @@ type Timer struct {
 	Body        []byte
 }
 
-// Read calls fn for each timer in the input, which is limited to maxBytes. Read stops at the first
-// error, and adds the line number to the error. A time in the past is an error. A time without a
-// UTC offset is interpreted in now.Location().
-func Read(in io.Reader, maxBytes int, now time.Time, fn func(Timer) error) error {
+// Read calls fn for each timer in the input. Read stops at the first error, and adds the line
+// number to the error. A time in the past is an error. A time without a UTC offset is interpreted
+// in now.Location().
+func Read(input []byte, now time.Time, fn func(Timer) error) error {
 	lineOf := map[string]int{}
-	err := eachLine(in, maxBytes, func(number int, line []byte) error {
+	err := eachLine(input, func(number int, line []byte) error {
 		t, err := parseTimer(line, now)
 		switch {
 		case err != nil:
@@ -59,19 +57,15 @@ func Read(in io.Reader, maxBytes int, now time.Time, fn func(Timer) error) error
 const maxLineBytes = 4 << 20
 
 // eachLine calls fn with each non-blank line, which must be UTF-8. It returns the first error, with
-// its line number. More than maxBytes of text is an error.
-func eachLine(in io.Reader, maxBytes int, fn func(number int, line []byte) error) error {
-	lines := bufio.NewScanner(in)
-	lines.Buffer(nil, maxLineBytes)
-	number := 1
-	size := 0
-	// Check Err too, because after a read error Scan still returns the incomplete last line.
-	for ; lines.Scan() && lines.Err() == nil; number++ {
-		size += len(lines.Bytes()) + 1
-		line := bytes.Trim(lines.Bytes(), "\ufeff \t\r") // concatenated files have byte-order marks on later lines, too
+// its line number.
+func eachLine(input []byte, fn func(number int, line []byte) error) error {
+	number := 0
+	for line := range bytes.Lines(input) {
+		number++
+		line = bytes.Trim(line, "\ufeff \t\r\n") // concatenated files have byte order marks on later lines, too
 		switch {
-		case size > maxBytes:
-			return fmt.Errorf("line %d: the input must have at most %d MiB: split it", number, maxBytes>>20)
+		case len(line) > maxLineBytes:
+			return fmt.Errorf("line %d: must have at most %d MiB: write one timer on each line", number, maxLineBytes>>20)
 		case !content.IsText(line):
 			return fmt.Errorf("line %d: %w", number, content.ErrEncoding)
 		case len(line) > 0:
@@ -80,10 +74,7 @@ func eachLine(in io.Reader, maxBytes int, fn func(number int, line []byte) error
 			}
 		}
 	}
-	if errors.Is(lines.Err(), bufio.ErrTooLong) {
-		return fmt.Errorf("line %d: must have at most %d MiB: write one timer on each line", number, maxLineBytes>>20)
-	}
-	return lines.Err()
+	return nil
 }
 
 func parseTimer(line []byte, now time.Time) (t Timer, err error) {

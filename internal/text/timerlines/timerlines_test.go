@@ -3,10 +3,8 @@ package timerlines
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"strings"
 	"testing"
-	"testing/iotest"
 	"time"
 	"unicode/utf8"
 
@@ -17,7 +15,7 @@ import (
 func TestLinesMustBeUTF8(t *testing.T) {
 	t.Parallel()
 	read := func(input string) (lines []string, err error) {
-		err = eachLine(iotest.OneByteReader(strings.NewReader(input)), 64<<20, func(number int, line []byte) error {
+		err = eachLine([]byte(input), func(number int, line []byte) error {
 			lines = append(lines, fmt.Sprintf("%d %s", number, line))
 			return nil
 		})
@@ -36,21 +34,14 @@ func TestLinesMustBeUTF8(t *testing.T) {
 	}
 }
 
-// endless repeats a text.
-type endless string
-
-func (e endless) Read(into []byte) (int, error) { return copy(into, e), nil }
-
-func TestEndlessInputIsRefused(t *testing.T) {
+func TestLongLineIsRefused(t *testing.T) {
 	t.Parallel()
-	accept := func(int, []byte) error { return nil }
-	require.ErrorContains(t, eachLine(endless(strings.Repeat("x", 1000)), 64<<20, accept), "line 1: must have at most 4 MiB")
-	require.ErrorContains(t, eachLine(endless(strings.Repeat(" ", 1000)+"\n"), 1<<20, accept), "must have at most 1 MiB")
-	require.ErrorIs(t, eachLine(io.MultiReader(strings.NewReader("{}"), iotest.ErrReader(io.ErrClosedPipe)), 1<<20, accept), io.ErrClosedPipe)
+	_, err := readOne(strings.Repeat("x", maxLineBytes+1))
+	require.ErrorContains(t, err, "line 1: must have at most 4 MiB")
 }
 
 func readOne(line string) (one Timer, err error) {
-	err = Read(strings.NewReader(line), 1<<20, time.Now(), func(t Timer) error {
+	err = Read([]byte(line), time.Now(), func(t Timer) error {
 		one = t
 		return nil
 	})
@@ -106,7 +97,7 @@ func FuzzRead(f *testing.F) {
 	now := time.Date(2026, 12, 24, 9, 0, 0, 0, time.FixedZone("", 3600))
 	f.Fuzz(func(t *testing.T, input string) {
 		read := func(input string) (all []Timer, err error) {
-			err = Read(strings.NewReader(input), 1<<20, now, func(line Timer) error {
+			err = Read([]byte(input), now, func(line Timer) error {
 				all = append(all, line)
 				return nil
 			})
