@@ -42,8 +42,7 @@ func (l *Ladder) queue(name string, arguments map[string]any) Queue {
 	return Queue{Name: name, Arguments: arguments}
 }
 
-// mayBeLegacyQueue reports whether the mismatch can be due to an argument that legacy queues
-// lack.
+// mayBeLegacyQueue reports whether the mismatch can be due to an argument that legacy queues lack.
 func (e *TopologyMismatchError) mayBeLegacyQueue() bool {
 	current := fmt.Sprint(parkingArguments(Quorum)[e.Argument])
 	addedLater := e.Argument == "x-queue-leader-locator" || e.Argument == "x-delivery-limit"

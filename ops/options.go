@@ -65,14 +65,14 @@ func To(queue string) ReplayFailedOption {
 	return readOption(func(o *readOptions) { o.replayTarget = queue })
 }
 
-// Incomplete also replays failed messages with headers that amqp091-go cannot read. The messages
-// lose those headers. By default, such messages stay in the failed queue.
+// Incomplete makes a replay include failed messages with headers that amqp091-go cannot read. The
+// messages lose those headers. By default, such messages stay in the failed queue.
 func Incomplete() ReplayFailedOption {
 	return readOption(func(o *readOptions) { o.allowIncomplete = true })
 }
 
-// OnCut makes a list call f if it stops before the end of the queue. f gets the number of messages
-// that were not read.
+// OnCut makes [Operator.ListFailed] and [Operator.ListParked] call f if they stop before the end of
+// the queue. f gets the number of messages that were not read.
 func OnCut(f func(unlisted int)) ListOption {
 	return listOption(func(o *listOptions) { o.onCut = f })
 }
@@ -103,7 +103,8 @@ func (o readOptions) takesAll() bool {
 	return o.choosesAll && !mayLeaveSome
 }
 
-// A readOption can be of each kind but ListOption. The result type of its function decides which.
+// A readOption implements all option interfaces except ListOption. The result type of its
+// constructor decides which operations take it.
 type readOption func(*readOptions)
 
 func (f readOption) apply(o *readOptions) { f(o) }

@@ -15,7 +15,7 @@ type failureLog struct {
 	lastLogged string // the text of the last error, or "" if no failure is ongoing
 }
 
-// A failure is the time during which one loop of a relay does not work. Only that loop uses it.
+// A failure tracks whether one loop of a relay is failing. Only that loop uses it.
 type failure struct {
 	log       *failureLog
 	logger    *slog.Logger
@@ -55,11 +55,11 @@ func (f *failure) resolve(ctx context.Context) {
 	f.end(func() { f.logger.InfoContext(ctx, "timer relay: recovered") })
 }
 
-// abandon ends the failure because the loop has ended, which is no recovery.
+// abandon ends the failure because the loop has stopped. It logs no recovery.
 func (f *failure) abandon() { f.end(func() {}) }
 
-// end calls ifLast if the relay has no other failure. The lock is held meanwhile, so that the line
-// of a new failure cannot come first.
+// end ends the failure, and calls ifLast if the relay has no other one. It holds the lock during
+// that call, so that a new failure cannot be logged before the recovery.
 func (f *failure) end(ifLast func()) {
 	if !f.isOngoing {
 		return

@@ -96,9 +96,9 @@ func (t *Timers) scheduleAccess(ctx context.Context, db DB) (a access, err error
 	return a, withoutPassword(err)
 }
 
-// mayHaveSchedules needs no grant on the table. It returns false if the table's file is empty,
-// which means that no schedule was stored. It first asks whether the user may see the file's size,
-// because a refusal would abort the caller's transaction.
+// mayHaveSchedules reports whether schedules may be stored, and needs no grant on their table. It
+// returns false only if the table's file is empty. It first asks whether the user may see the
+// file's size, because a refusal would abort the caller's transaction.
 func (t *Timers) mayHaveSchedules(ctx context.Context, db DB) (mayHave bool, err error) {
 	var seesSize bool
 	err = db.QueryRow(ctx, `SELECT has_function_privilege('pg_relation_size(regclass, text)', 'EXECUTE')`).Scan(&seesSize)

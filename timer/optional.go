@@ -6,8 +6,8 @@ import (
 )
 
 // An administrator can revoke PostgreSQL's own functions and catalogs. A statement that names a
-// revoked one fails as a whole, even in a branch that it does not take. So a relay tries each one
-// that it can do without in a separate statement, and leaves out what the server refuses.
+// revoked one fails as a whole, even in a branch that it does not take. So a relay tests each
+// optional one in a separate statement, and leaves out those that the server refuses.
 
 // lacks says which optional features a relay must leave out. The zero value leaves out none.
 type lacks struct {
@@ -27,7 +27,7 @@ func isRefused(err error) bool {
 	return state == insufficientPrivilege || state == undefinedFunction
 }
 
-// checkOptionalFeatures updates the pool's lacks, and logs what the relay has to give up.
+// checkOptionalFeatures updates r.pool.lacks, and logs each feature that has become unavailable.
 func (r *Relay) checkOptionalFeatures(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
@@ -67,7 +67,7 @@ func (r *Relay) checkOptionalFeatures(ctx context.Context) error {
 	return r.pool.checkTCPTimeouts(ctx)
 }
 
-// confirms returns the result of a query for one Boolean, or false if the server refuses the query.
+// confirms runs a query that returns one Boolean. It returns false if the server refuses the query.
 func (p *relayPool) confirms(ctx context.Context, query string) (result bool, err error) {
 	err = p.QueryRow(ctx, query).Scan(&result)
 	if isRefused(err) {

@@ -102,7 +102,7 @@ func DueTime(d *ladder.Delivery) (due time.Time, ok bool) {
 	if due, ok := headerTime(d, headerDue); ok {
 		return due, true
 	}
-	// A run that waits in the outbox or a queue can lack headerDue. Its span begins at the due time.
+	// A stored run can lack headerDue. Its span then begins at the due time.
 	return headerTime(d, headerSpanFrom)
 }
 

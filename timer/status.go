@@ -24,8 +24,8 @@ type Status struct {
 	// NeedsMigrate is true if [Timers.Migrate] has not upgraded the tables. Timers are still sent,
 	// but no schedule can be stored.
 	NeedsMigrate bool `json:"needs_migrate,omitempty"`
-	// SchedulesBlocked is true if NeedsMigrate is true, and schedules are stored or unseen. Their
-	// runs wait until Migrate has upgraded the tables.
+	// SchedulesBlocked is true if NeedsMigrate is true, and schedules are stored or
+	// SchedulesUnseen is true. Their runs wait until Migrate has upgraded the tables.
 	SchedulesBlocked bool `json:"schedules_blocked,omitempty"`
 }
 

@@ -331,8 +331,8 @@ func TestErrorsKeepTheURLSecret(t *testing.T) {
 	assert.NotContains(t, err.Error(), "secret")
 }
 
-// The dialer divides its timeout among the addresses of a name. Without a timeout, the first address
-// can take two minutes, and no request reaches the second.
+// The dialer divides its timeout among the addresses of a name. Without a timeout, the first
+// address can take two minutes, and no request reaches the second.
 func TestDialEndsWithinTheRequestTimeout(t *testing.T) {
 	t.Parallel()
 	api := httptest.NewServer(nil)

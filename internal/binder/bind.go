@@ -34,8 +34,8 @@ func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []s
 	b.usesShared.Store(false)
 	direct, movable := b.splitDestinations(destinations)
 	// Bind the direct destinations first. They include RetryDestination, which waiting retries and
-	// consumers without an entry queue need. A failure means that the ladder was removed, or that the
-	// user lacks permission to bind the queue. In both cases an entry queue would be useless.
+	// consumers without an entry queue need. A failure means that the ladder was removed, or that
+	// the user lacks permission to bind the queue. In both cases an entry queue would be useless.
 	err = b.bindEach(ctx, on, b.queue, direct)
 	if err != nil && !errors.Is(err, session.ErrAccessRefused) {
 		return err

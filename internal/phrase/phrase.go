@@ -1,8 +1,8 @@
 // Package phrase writes and reads the phrases that stand in for fields which public or stored types
 // lack. Each reader stands beside its writer, so that nobody rewords one without the other.
 //
-// Journals and failed messages store the phrases about keys, so their wording must stay. Scripts read
-// the others in the JSON of a report.
+// Journals and failed messages store the phrases about keys, so their wording must stay. Scripts
+// read the others in the JSON of a report.
 package phrase
 
 import (

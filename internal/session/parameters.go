@@ -11,7 +11,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/redact"
 )
 
-// This file handles the parameters that a URL has because it was written for another client.
+// This file handles the parameters of URLs that were written for other AMQP clients.
 
 // A parameter is a part of a URL's query. Its name is in lower case.
 type parameter struct {
@@ -54,18 +54,16 @@ func (p parameter) isTLSSetting() bool {
 	switch p.name {
 	case "cacertfile", "certfile", "keyfile", "server_name_indication": // amqp091-go and RabbitMQ
 		return true
-	case "verify", "fail_if_no_peer_cert": // RabbitMQ
-		return !p.isOff()
-	case "cafile", "capath", "cadata", "no_verify_ssl": // aio-pika
-		return !p.isOff()
-	case "ssl_options": // pika
+	case "verify", "fail_if_no_peer_cert", // RabbitMQ
+		"cafile", "capath", "cadata", "no_verify_ssl", // aio-pika
+		"ssl_options": // pika
 		return !p.isOff()
 	}
 	return strings.HasPrefix(p.name, "ssl_") // in kombu, even ssl_cert_reqs=none turns TLS on
 }
 
-// tlsParameter returns the name of a parameter that asks for TLS. A switch that is off overrides the
-// settings, which a template may always include.
+// tlsParameter returns the name of a parameter that asks for TLS. A switch such as ssl=0 overrides
+// the settings, because a URL from a template can include them even if TLS is off.
 func tlsParameter(url string) (name string, found bool) {
 	var isSwitchedOff bool
 	for _, p := range parametersOf(url) {

@@ -16,7 +16,7 @@ import (
 // value is an int64 in Unix milliseconds.
 const HeaderDeliveryTime = "x-opt-delivery-time"
 
-// HeaderSentTime is when the broker has delivered a message, so each delivery has another value.
+// HeaderSentTime is the time at which the broker delivered a message, so it differs each time.
 // RabbitMQ sets it if message_interceptors.outgoing.timestamp.enabled is on.
 const HeaderSentTime = "x-opt-rabbitmq-sent-time"
 

@@ -100,7 +100,8 @@ func replacesText(contentType string, old, body []byte) bool {
 	return !mayBeBinary || !hasControlCharacter(body)
 }
 
-// hasControlCharacter ignores white space, and the zero bytes that text has in UTF-16.
+// hasControlCharacter reports whether a body has a control character. White space does not count,
+// nor do the zero bytes that text has in UTF-16.
 func hasControlCharacter(body []byte) bool {
 	return bytes.ContainsFunc(body, func(r rune) bool { return 0 < r && r < ' ' && !unicode.IsSpace(r) })
 }

@@ -16,7 +16,7 @@ const (
 	bigEndian
 )
 
-// markedOrder returns the order that a body's byte order mark states, if it has one of UTF-16.
+// markedOrder returns the order of a body's UTF-16 byte order mark, or unknownOrder without one.
 func markedOrder(body []byte) byteOrder {
 	switch {
 	case bytes.HasPrefix(body, []byte("\xff\xfe")):
@@ -27,9 +27,9 @@ func markedOrder(body []byte) byteOrder {
 	return unknownOrder
 }
 
-// UTF16Readings returns the texts that a body would be in UTF-16, in both byte orders. A search
-// needs them because .NET and Java programs can send UTF-16 without saying so. There are none if a
-// mark states the order, or if the body lacks the zero byte that each ASCII character has in UTF-16.
+// UTF16Readings decodes a body as UTF-16 in both byte orders. A search needs both, because .NET and
+// Java programs can send UTF-16 without declaring it. The result is nil if the body has a byte
+// order mark, or if it lacks the zero byte that each ASCII character has in UTF-16.
 func UTF16Readings(body []byte) [][]byte {
 	if bytes.IndexByte(body, 0) < 0 || markedOrder(body) != unknownOrder {
 		return nil
@@ -43,7 +43,8 @@ func UTF16Readings(body []byte) [][]byte {
 // notUTF8 is a replacement for damaged UTF-16 that makes [IsText] false.
 const notUTF8 = "\xff"
 
-// fromUTF16 converts a body to UTF-8, and writes the replacement for each half of a character.
+// fromUTF16 converts a body to UTF-8. It writes the replacement for each unpaired surrogate, and
+// for an odd last byte.
 func fromUTF16(body []byte, order byteOrder, replacement string) []byte {
 	const unitBytes = 2
 	first := func() rune {

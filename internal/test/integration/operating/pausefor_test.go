@@ -103,8 +103,8 @@ func TestPauseSaysWhenWhoAndWhy(t *testing.T) {
 	s.waitForPauseObjects()
 }
 
-// A stored pause can consist of two marks without arguments, and an operator can delete the marks by
-// hand.
+// A stored pause can consist of two marks without arguments, and an operator can delete the marks
+// by hand.
 func TestPauseForWithBareMarks(t *testing.T) {
 	t.Parallel()
 	s, ctx := newSite(t, brokertest.For(t).Broker, fixture.Slow()), fixture.Unhurried(t)
