@@ -174,7 +174,8 @@ func (s *site) asUser(grants ...string) *site {
 func newSiteWithUser(t *testing.T) (owner, user *site) {
 	t.Helper()
 	owner = newSiteAt(t, newDatabase(t, "UTF8"))
-	return owner, owner.asUser(grantsIn(t, "../docs/reference/database.md")...)
+	user = owner.asUser(grantsIn(t, "../docs/reference/database.md")...)
+	return owner, user
 }
 
 const hideVersion = `REVOKE EXECUTE ON FUNCTION version() FROM PUBLIC`
