@@ -74,6 +74,9 @@ func CheckURL(url string, withTLS bool) error {
 	if redact.IsList(url) {
 		return errors.New("has several URLs in one string: URLs takes a list with one URL in each item, and the command takes commas between them")
 	}
+	if err := checkHeartbeats(url); err != nil {
+		return err
+	}
 	uri, err := amqp.ParseURI(url)
 	if err != nil || redact.Mangled(url) || strings.Contains(url, "#") {
 		if err := redact.CheckEnds(url); err != nil {

@@ -41,12 +41,12 @@ func unescape(text string) string {
 func (p parameter) isEmpty() bool { return p.hasValue && p.value == "" }
 
 func (p parameter) isOff() bool {
-	return slices.Contains([]string{"0", "f", "false", "n", "no", "none", "off", "verify_none"}, strings.ToLower(p.value))
+	return slices.Contains([]string{"0", "disable", "f", "false", "n", "no", "none", "off", "verify_none"}, strings.ToLower(p.value))
 }
 
 // isTLSSwitch reports whether p turns TLS on or off.
 func (p parameter) isTLSSwitch() bool {
-	return p.name == "ssl" || p.name == "ssl_on" || p.name == "tls"
+	return slices.Contains([]string{"secure", "ssl", "ssl_on", "sslmode", "tls", "use_ssl", "use_tls", "usessl", "usetls"}, p.name)
 }
 
 // isTLSSetting reports whether p configures TLS, so that the URL's author expects TLS.
@@ -102,6 +102,16 @@ func CheckVHostParameter(url, vhost string) error {
 		if p.name == "vhost" && p.value != "" && !isSame {
 			return errors.New("has a parameter vhost that differs from its path: " +
 				"name the virtual host in the path, as in amqp://host/vhost, and remove the parameter")
+		}
+	}
+	return nil
+}
+
+// checkHeartbeats returns an error if a URL has a parameter heartbeat that amqp091-go cannot read.
+func checkHeartbeats(url string) error {
+	for _, p := range parametersOf(url) {
+		if _, err := strconv.ParseUint(p.value, 10, 16); p.name == "heartbeat" && err != nil {
+			return errors.New("has an invalid parameter heartbeat: it must be a whole number of seconds, from 0 to 65535")
 		}
 	}
 	return nil

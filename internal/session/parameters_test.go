@@ -19,6 +19,10 @@ func TestCheckURLRefusesPlainTextThatAsksForTLS(t *testing.T) {
 		"locale=en;ssl=1":                     "ssl",
 		"ssl=0&ssl=1":                         "ssl",
 		"ssl":                                 "ssl",
+		"use_ssl=true":                        "use_ssl",
+		"useTLS=1":                            "usetls",
+		"sslmode=require":                     "sslmode",
+		"secure=true":                         "secure",
 		"tls=on":                              "tls",
 		"ssl_on=1":                            "ssl_on",
 		"ssl_cert_reqs=none":                  "ssl_cert_reqs",
@@ -45,7 +49,7 @@ func TestCheckURLRefusesPlainTextThatAsksForTLS(t *testing.T) {
 	}
 	for _, query := range []string{
 		"", "ssl=0", "ssl=False", "ssl=f", "ssl=", "tls=off", "ssl_options=None", "verify=verify_none", "no_verify_ssl=0",
-		"cacertfile=", "ssl_ca_certs=", "name=ssl", "ssl=0&cafile=ca.pem", "ssl_verify=1&ssl_on=0",
+		"cacertfile=", "ssl_ca_certs=", "name=ssl", "ssl=0&cafile=ca.pem", "ssl_verify=1&ssl_on=0", "sslmode=disable",
 	} {
 		assert.NoError(t, CheckURL("amqp"+rest+query, false), query)
 	}
@@ -57,6 +61,15 @@ func TestCheckURLNamesNoParameterThatMayBePartOfThePassword(t *testing.T) {
 	err := CheckURL("amqp://shop:a@b/?ssl_secret=c@host", false)
 	require.ErrorContains(t, err, "use amqps")
 	assert.NotContains(t, err.Error(), "secret")
+}
+
+func TestCheckURLNamesAFaultyHeartbeat(t *testing.T) {
+	t.Parallel()
+	for _, value := range []string{"", "-1", "None", "1.5", "65536", "0&heartbeat=secret"} {
+		err := CheckURL("amqp://shop:secret@host/?heartbeat="+value, false)
+		require.ErrorContains(t, err, "parameter heartbeat", value)
+		assert.NotContains(t, err.Error(), "secret")
+	}
 }
 
 func TestCheckURLRefusesAnotherVHostInAParameter(t *testing.T) {
