@@ -1,14 +1,12 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"slices"
-	"unicode/utf8"
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
@@ -127,10 +125,6 @@ func decodeText(file []byte) ([]byte, error) {
 	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), file)
 	if err != nil {
 		return nil, err
-	}
-	// x/text silently turns damaged UTF-16 into U+FFFD, so make that character invalid again.
-	if !utf8.Valid(file) {
-		text = bytes.ReplaceAll(text, []byte("\ufffd"), []byte("\xff"))
 	}
 	return text, content.CheckText(text)
 }

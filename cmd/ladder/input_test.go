@@ -75,7 +75,7 @@ func TestLongArgumentsAreCutInErrors(t *testing.T) {
 	}
 }
 
-func TestDecodeTextNeverChangesACharacter(t *testing.T) {
+func TestDecodeText(t *testing.T) {
 	t.Parallel()
 	for file, want := range map[string]string{
 		"":                                 "",
@@ -83,6 +83,7 @@ func TestDecodeTextNeverChangesACharacter(t *testing.T) {
 		"\ufeffü\ufffd":                    "ü\ufffd",
 		"\xff\xfe\xfc\x00\x3d\xd8\x00\xde": "ü😀",
 		"\xfe\xff\x00\xfc\xd8\x3d\xde\x00": "ü😀",
+		"\xff\xfe\xfd\xff":                 "\ufffd",
 	} {
 		text, err := decodeText([]byte(file))
 		require.NoError(t, err, "%q", file)
@@ -92,8 +93,6 @@ func TestDecodeTextNeverChangesACharacter(t *testing.T) {
 		"Windows-1252":              "\nM\xfcller",
 		"Windows-1252 after a mark": "\ufeff\nM\xfcller",
 		"UTF-16 without a mark":     "\n\x00{\x00}\x00",
-		"half a code unit":          "\xff\xfe\n\x00x",
-		"half a pair":               "\xff\xfe\n\x00\x3d\xd8x\x00",
 		"a zero in UTF-16":          "\xff\xfe\n\x00\x00\x00",
 	} {
 		_, err := decodeText([]byte(file))
