@@ -73,6 +73,13 @@ func TestFilterSearchesOtherTextInUTF16(t *testing.T) {
 	}
 }
 
+func TestFilterFindsTextThatIsEscapedInUTF16(t *testing.T) {
+	t.Parallel()
+	for _, order := range byteOrders {
+		assertSearch(t, withBody("", inUTF16(order, `["\u003C\u003E"]`)), "<>", true)
+	}
+}
+
 func TestFilterSearchesProtobuf(t *testing.T) {
 	t.Parallel()
 	d := withBody("application/x-protobuf", "\x08\x96\x01\x12\x06pencil\x18\x00")

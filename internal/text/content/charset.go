@@ -52,7 +52,7 @@ func toUTF8(contentType, encoding string, body []byte) ([]byte, error) {
 	case order != unknownOrder:
 		return utf16Text(body, order)
 	case byType.utf16 || byEncoding.utf16:
-		return utf16Text(body, orderOfFirstCharacter(body))
+		return utf16Text(body, orderOfASCII(body))
 	case byType.unknown, byType.legacyCharset && !utf8.Valid(body):
 		return nil, fmt.Errorf("its character set is %q, and only UTF-8 and UTF-16 can be searched", charset)
 	case byEncoding.legacyCharset && !utf8.Valid(body):
@@ -61,13 +61,15 @@ func toUTF8(contentType, encoding string, body []byte) ([]byte, error) {
 	return body, nil
 }
 
-// orderOfFirstCharacter returns the byte order of UTF-16 that begins with an ASCII character. The
-// label "utf-16" states no order: it is big-endian by the standard, but little-endian in .NET.
-func orderOfFirstCharacter(body []byte) byteOrder {
-	switch bytes.IndexByte(body, 0) {
-	case 0:
+// orderOfASCII returns the byte order of UTF-16 that begins with two ASCII characters. The label
+// "utf-16" states no order: it is big-endian by the standard, but little-endian in .NET.
+func orderOfASCII(body []byte) byteOrder {
+	switch {
+	case len(body) < 4:
+		return unknownOrder
+	case body[0] == 0 && body[2] == 0:
 		return bigEndian
-	case 1:
+	case body[1] == 0 && body[3] == 0:
 		return littleEndian
 	}
 	return unknownOrder
@@ -85,5 +87,5 @@ func utf16Text(body []byte, order byteOrder) ([]byte, error) {
 }
 
 func hasBOM(body []byte) bool {
-	return bytes.HasPrefix(body, []byte("\ufeff")) || markedOrder(body) != unknownOrder
+	return bytes.HasPrefix(body, []byte("\ufeff")) || isMarkedUTF16(body)
 }

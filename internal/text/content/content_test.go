@@ -73,10 +73,13 @@ func TestReplace(t *testing.T) {
 		{kind: json, old: "{", body: "\xff\xfe\"\x00\x3d\xd8\"\x00", err: "save the file as UTF-8"},
 		{old: "{", body: "\ufeff{}", want: "{}"},
 		{old: "{", body: "{\x00}\x00", err: "save the file as UTF-8"},
-		{old: "Miller", body: "M\xfcller", err: "save the file as UTF-8"},
+		{kind: "text/plain", old: "Miller", body: "M\xfcller", err: "save the file as UTF-8"},
 		{kind: "text/plain", old: "Ivan", body: "\x18\x04 \x00", err: "save the file as UTF-8"},
 		{kind: "application/octet-stream", old: "{}", body: "{\x00}\x00", err: "save the file as UTF-8"},
-		{kind: "application/x-protobuf", old: "{}", body: "\x08\x96\x01", want: "\x08\x96\x01"},
+		{old: "\n$an ID", body: "\n$an ID\x10\x96\x01", want: "\n$an ID\x10\x96\x01"},
+		{kind: "application/x-protobuf", old: "\n$an ID", body: "\n$an ID \x88'", want: "\n$an ID \x88'"},
+		{kind: json, old: "\xff\xfe{\x00", body: "\xff\xfe{\x00}\x00", want: "\xff\xfe{\x00}\x00"},
+		{kind: "text/plain; charset=iso-8859-1", old: "A", body: "\xff\xfeB\x00", err: "the new body is UTF-16"},
 		{old: "\x08\x01", body: "\x08\x96\x01", want: "\x08\x96\x01"},
 		{body: "\x08\x96\x01", want: "\x08\x96\x01"},
 		{old: "M\xf6ller", body: "M\xfcller", want: "M\xfcller"},
@@ -129,6 +132,7 @@ func TestTextNeedsAMarkOrADeclarationForUTF16(t *testing.T) {
 		{kind: "text/plain; charset=utf-16", body: little, want: "hi"},
 		{kind: "text/plain; charset=utf-16", body: big, want: "hi"},
 		{kind: "text/plain; charset=utf-16", body: "hi", want: "hi"},
+		{kind: "text/plain; charset=utf-16", body: "\x00N" + little, want: "\x00N" + little}, // 一 in little-endian
 	} {
 		got, err := Text(c.kind, c.encoding, []byte(c.body))
 		require.NoError(t, err)

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"unicode"
 	"unicode/utf8"
 )
 
@@ -56,7 +55,9 @@ func normalizeBody(contentType string, enc contentEncoding, old, body []byte) ([
 	switch {
 	case declared && !IsText(old) && !IsText(body) && !hasBOM(body): // both bodies are binary despite the JSON type, perhaps encrypted
 		return body, nil
-	case declared, replacesText(contentType, old, body):
+	case isMarkedUTF16(old) && isMarkedUTF16(body): // the consumer expects UTF-16
+		return body, nil
+	case declared, hasBOM(body) && IsText(old), isTextMessage(contentType, old):
 		if body, err = FileText(body); err != nil {
 			return nil, fmt.Errorf("the new body: %w", err)
 		}
@@ -71,39 +72,29 @@ func normalizeBody(contentType string, enc contentEncoding, old, body []byte) ([
 }
 
 // checkKeepsCharset checks the new body of a message that declares a character set other than
-// UTF-8. It refuses UTF-8, which a consumer would misread, unless the old body shows that the
+// UTF-8. It refuses a body that a consumer would misread, unless the old body shows that the
 // declaration is wrong.
 func checkKeepsCharset(charset contentEncoding, old, body []byte) error {
+	const advice = "but the message declares another character set: pass a file in that character set"
 	isUTF8 := func(text []byte) bool { return IsText(text) && !isASCII(text) }
 	if charset.utf16 {
 		isUTF8 = IsText
 	}
-	if isUTF8(body) && !isUTF8(old) {
-		return errors.New("the new body is UTF-8, but the message declares another character set: pass a file in that character set")
+	switch {
+	case isUTF8(body) && !isUTF8(old):
+		return errors.New("the new body is UTF-8, " + advice)
+	case !charset.utf16 && isMarkedUTF16(body) && !isMarkedUTF16(old):
+		return errors.New("the new body is UTF-16, " + advice)
 	}
 	return nil
 }
 
-// replacesText reports whether the old body is UTF-8 text, and the new one is meant as text too.
-// Short binary bodies, such as protobuf, can be valid UTF-8, but have control characters.
-func replacesText(contentType string, old, body []byte) bool {
-	if !IsText(old) {
-		return false
-	}
-	if hasBOM(body) {
-		return true
-	}
-	if len(old) == 0 || hasControlCharacter(old) {
-		return false
-	}
-	mayBeBinary := contentType != "" && !strings.HasPrefix(strings.ToLower(contentType), "text/")
-	return !mayBeBinary || !hasControlCharacter(body)
-}
-
-// hasControlCharacter reports whether a body has a control character. White space does not count,
-// nor do the zero bytes that text has in UTF-16.
-func hasControlCharacter(body []byte) bool {
-	return bytes.ContainsFunc(body, func(r rune) bool { return 0 < r && r < ' ' && !unicode.IsSpace(r) })
+// isTextMessage reports whether a message has UTF-8 text. Short binary bodies, such as protobuf,
+// can be valid UTF-8 too, so the message needs a text type or must begin like JSON.
+func isTextMessage(contentType string, body []byte) bool {
+	declaresText := strings.HasPrefix(strings.ToLower(contentType), "text/")
+	beginsLikeJSON := bytes.HasPrefix(body, []byte("{")) || bytes.HasPrefix(body, []byte("["))
+	return IsText(body) && (declaresText || beginsLikeJSON)
 }
 
 func isASCII(text []byte) bool { return utf8.RuneCount(text) == len(text) }

@@ -3,6 +3,7 @@ package content
 import (
 	"bytes"
 	"encoding/binary"
+	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
 )
@@ -27,17 +28,37 @@ func markedOrder(body []byte) byteOrder {
 	return unknownOrder
 }
 
-// UTF16Readings decodes a body as UTF-16 in both byte orders. A search needs both, because .NET and
-// Java programs can send UTF-16 without declaring it. The result is nil if the body has a byte
-// order mark, or if it lacks the zero byte that each ASCII character has in UTF-16.
-func UTF16Readings(body []byte) [][]byte {
-	if bytes.IndexByte(body, 0) < 0 || markedOrder(body) != unknownOrder {
+func isMarkedUTF16(body []byte) bool { return markedOrder(body) != unknownOrder }
+
+// UTF16Readings decodes a body as UTF-16 in both byte orders, for a search for a text. A search
+// needs both, because .NET and Java programs can send UTF-16 without declaring it. The result is
+// nil if the body has a byte order mark, or cannot have the text in UTF-16.
+func UTF16Readings(body []byte, text string) [][]byte {
+	if isMarkedUTF16(body) || !mayHaveInUTF16(body, text) {
 		return nil
 	}
 	return [][]byte{
 		fromUTF16(body, littleEndian, "\ufffd"),
 		fromUTF16(body, bigEndian, "\ufffd"),
 	}
+}
+
+// mayHaveInUTF16 saves the conversion of most binary bodies. In UTF-16, each ASCII character has a
+// zero byte. So a body with an ASCII text has one of the text's characters between two zeros, or
+// else the backslash of an escape.
+func mayHaveInUTF16(body []byte, text string) bool {
+	first := bytes.IndexByte(body, 0)
+	if first < 0 || !isASCII([]byte(text)) {
+		return first >= 0
+	}
+	characters := strings.ToLower(text) + strings.ToUpper(text) + `\`
+	for i := first; i+2 < len(body); i++ {
+		isBetweenZeros := body[i] == 0 && body[i+2] == 0
+		if isBetweenZeros && strings.IndexByte(characters, body[i+1]) >= 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // notUTF8 is a replacement for damaged UTF-16 that makes [IsText] false.
