@@ -10,7 +10,8 @@ type ScanOption interface {
 	isScanOption()
 }
 
-// A DropOption is [DryRun] or a [ScanOption]. Drops and replays take it.
+// A DropOption is [DryRun] or a [ScanOption]. Drops and replays take it. A slice of options needs
+// the type of the operation's parameter.
 type DropOption interface {
 	ReplayOption
 	isDropOption()
@@ -34,7 +35,7 @@ type ListOption interface {
 }
 
 // First makes an operation read only the first n messages of the queue. This is faster if the queue
-// is long. Zero means no limit.
+// is long. Zero means no limit, and the operation refuses a negative n.
 func First(n int) ScanOption {
 	return readOption(func(o *readOptions) { o.maxMessages = n })
 }

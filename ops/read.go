@@ -213,6 +213,9 @@ const maxListBytes = 64 << 20
 // readQueue connects, calls f with a reader of a queue that is not a level, and requeues the
 // messages that f kept. It sets result.Shared if the reader may have missed messages.
 func (o *Operator) readQueue(ctx context.Context, queue string, opts readOptions, result *Result, f func(*reader.Reader) error) error {
+	if opts.maxMessages < 0 {
+		return fmt.Errorf("%w: First(%d): must not be negative", ladder.ErrInvalidConfig, opts.maxMessages)
+	}
 	return o.client.WithReusableSession(ctx, func(s *session.Session) (back bool, err error) {
 		if err := snapshot.CheckLongName(ctx, &o.client, s, queue); err != nil {
 			return false, err

@@ -62,6 +62,8 @@ func TestEachOperationHeedsFirst(t *testing.T) {
 	}
 	two := ops.First(2)
 
+	_, err := s.operator.DropFailed(ctx, boundQueue, "a test", nil, ops.First(-1))
+	require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 	readsTwo(s.operator.ScanFailed(ctx, boundQueue, func(*ladder.Delivery) bool { return true }, two))
 	readsTwo(s.operator.ScanParked(ctx, func(ops.Parked) bool { return true }, two))
 	readsTwo(s.operator.ScanStopped(ctx, everything, two))
