@@ -84,7 +84,7 @@ func TestDropDeletesOnlyCountedMessages(t *testing.T) {
 	})
 }
 
-func TestFaultDropOnABrokerThatStampsDeliveries(t *testing.T) {
+func TestFaultLongDropOnABrokerThatStampsDeliveries(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.WithStampedDeliveries(t)
 	address := broker.VHost(t)

@@ -17,7 +17,7 @@ import (
 )
 
 // The operator's locks are exclusive queues, which are always classic ones.
-func TestFaultBrokerForbidsClassicQueues(t *testing.T) {
+func TestFaultLongBrokerForbidsClassicQueues(t *testing.T) {
 	t.Parallel()
 	if version.Before(brokertest.For(t).Broker.Version(), 4, 3, 0) {
 		t.Skip("this version of RabbitMQ may be unable to forbid classic queues")
