@@ -109,8 +109,10 @@ func CheckVHostParameter(url, vhost string) error {
 
 // checkHeartbeats returns an error if a URL has a parameter heartbeat that amqp091-go cannot read.
 func checkHeartbeats(url string) error {
-	for _, p := range parametersOf(url) {
-		if _, err := strconv.ParseUint(p.value, 10, 16); p.name == "heartbeat" && err != nil {
+	_, query, _ := strings.Cut(url, "?")
+	values, _ := neturl.ParseQuery(query) // as amqp091-go does, which ignores malformed parameters
+	for _, value := range values["heartbeat"] {
+		if _, err := strconv.ParseUint(value, 10, 16); err != nil {
 			return errors.New("has an invalid parameter heartbeat: it must be a whole number of seconds, from 0 to 65535")
 		}
 	}

@@ -70,6 +70,7 @@ func TestCheckURLNamesAFaultyHeartbeat(t *testing.T) {
 		require.ErrorContains(t, err, "parameter heartbeat", value)
 		assert.NotContains(t, err.Error(), "secret")
 	}
+	assert.NoError(t, CheckURL("amqp://host/?Heartbeat=None", false), "amqp091-go ignores that spelling")
 }
 
 func TestCheckURLRefusesAnotherVHostInAParameter(t *testing.T) {
