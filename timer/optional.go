@@ -9,8 +9,8 @@ import (
 // revoked one fails as a whole, even in a branch that it does not take. So a relay tests each
 // optional one in a separate statement, and leaves out those that the server refuses.
 
-// lacks says which optional features a relay must leave out. The zero value leaves out none.
-type lacks struct {
+// refusedFeatures lists the optional features that a relay must leave out. The zero value has none.
+type refusedFeatures struct {
 	settings      atomic.Bool // set_config, for forceIndexScanSQL and dropSilentRelaySQL
 	tcpTimeouts   atomic.Bool // dropSilentRelaySQL
 	transactionID atomic.Bool // renewSlowClaimSQL
@@ -32,23 +32,23 @@ func (r *Relay) checkOptionalFeatures(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
 	features := []struct {
-		isLacking         *atomic.Bool
+		isRefused         *atomic.Bool
 		name, query, loss string
 	}{
 		{
-			isLacking: &r.pool.lacks.settings,
+			isRefused: &r.pool.refused.settings,
 			name:      "set_config",
 			query:     `SELECT set_config('jit', 'off', true) IS NOT NULL`,
 			loss:      "a backlog can be slow, and timers stay locked for longer if this relay dies",
 		},
 		{
-			isLacking: &r.pool.lacks.transactionID,
+			isRefused: &r.pool.refused.transactionID,
 			name:      "pg_current_xact_id_if_assigned",
 			query:     `SELECT concat(pg_current_xact_id_if_assigned()) IS NOT NULL`,
 			loss:      "messages may be sent again if the connection to the database is slow",
 		},
 		{
-			isLacking: &r.pool.lacks.estimate,
+			isRefused: &r.pool.refused.estimate,
 			name:      "pg_class",
 			query:     `SELECT count(reltuples) = 0 FROM pg_class WHERE oid = 0`,
 			loss:      "the number of pending timers is reported as 0",
@@ -59,8 +59,8 @@ func (r *Relay) checkOptionalFeatures(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		wasLacking := feature.isLacking.Swap(!allowed)
-		if !allowed && !wasLacking {
+		wasRefused := feature.isRefused.Swap(!allowed)
+		if !allowed && !wasRefused {
 			r.logger.WarnContext(ctx, "timer relay: the database refuses "+feature.name+", so "+feature.loss)
 		}
 	}

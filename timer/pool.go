@@ -25,8 +25,8 @@ type relayPool struct {
 	reserve *reserve
 	// turn limits the relay to one reserve connection at a time. A relay with a backlog or a locked
 	// table therefore leaves the other connections to the other relays.
-	turn  *semaphore.Weighted
-	lacks lacks
+	turn    *semaphore.Weighted
+	refused refusedFeatures
 }
 
 func newRelayPool(r *reserve) *relayPool {

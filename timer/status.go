@@ -142,7 +142,7 @@ func (m *monitor) measure(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
 	pending := pendingSQL
-	if m.pool.lacks.estimate.Load() {
+	if m.pool.refused.estimate.Load() {
 		pending = `0`
 	}
 	query := `SELECT coalesce(` + requireWritableSQL + `, ` + pending + `)`

@@ -24,11 +24,11 @@ const dropSilentRelaySQL = `concat(set_config('tcp_user_timeout', '20s', true),
 // connection can use TCP. Only the server's version tells these cases apart.
 func (p *relayPool) checkTCPTimeouts(ctx context.Context) error {
 	supported, err := p.confirms(ctx, `SELECT set_config('tcp_user_timeout', '20s', true) <> '0'`)
-	if err == nil && !supported && !p.lacks.settings.Load() {
+	if err == nil && !supported && !p.refused.settings.Load() {
 		supported, err = p.confirms(ctx, `SELECT version() LIKE '%linux%'`)
 	}
 	if err == nil {
-		p.lacks.tcpTimeouts.Store(!supported)
+		p.refused.tcpTimeouts.Store(!supported)
 	}
 	return err
 }
@@ -36,7 +36,7 @@ func (p *relayPool) checkTCPTimeouts(ctx context.Context) error {
 // beginSQL starts a transaction of several round trips, between which a relay can also freeze.
 func (p *relayPool) beginSQL() string {
 	const begin = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '10s'`
-	if p.lacks.tcpTimeouts.Load() {
+	if p.refused.tcpTimeouts.Load() {
 		return begin
 	}
 	return begin + `; SELECT ` + dropSilentRelaySQL
