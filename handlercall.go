@@ -1,16 +1,20 @@
 package ladder
 
-import "sync"
-
-// A handler's Ack, Nack and Reject do nothing. Code that was written for amqp091-go rarely checks
-// their errors, so it can call Nack, return nil, and lose its message. This file logs that.
-
-const (
-	logIgnoredRequeue = "ladder: handler called Nack or Reject to requeue a message, but returned nil, so the message is " +
-		"acknowledged and will not come back; return an error to have it retried"
-	logIgnoredReject = "ladder: handler called Nack or Reject, but returned nil, so the message is acknowledged and not " +
-		"dead-lettered; return ladder.Permanent(err) to keep it in the failed queue, or remove the call to drop it"
+import (
+	"errors"
+	"sync"
 )
+
+// Code that was written for amqp091-go calls Ack, Nack or Reject, and returns nil. Only the consumer
+// settles a message, so this file records such a call. After a Nack or Reject, nil is no success.
+
+// errNacked is permanent, because a Nack may be a deferred fallback that runs after each success. A
+// retry would then repeat the work.
+var errNacked = Permanent(errors.New("ladder: the handler called Nack or Reject, but returned nil; " +
+	"remove the call, and return an error to have the message retried"))
+
+const logLateNack = "ladder: handler called Nack or Reject after it had returned nil, so the message is " +
+	"acknowledged and will not come back; finish the work before returning, and return an error to have it retried"
 
 // A handlerCall is one call of a handler. Its methods can be called from any goroutine, also after
 // the handler has returned.
@@ -33,7 +37,7 @@ func newHandlerCall(w *worker, d Delivery) *handlerCall {
 		destination: d.Destination,
 		messageID:   d.MessageId,
 	}
-	c.acknowledger.request = c.request
+	c.acknowledger.call = func() *handlerCall { return c }
 	c.delivery.Acknowledger = &c.acknowledger
 	return c
 }
@@ -44,62 +48,67 @@ type settlement uint8
 const (
 	noSettlement settlement = iota
 	settleAck
-	settleReject
-	settleRequeue
+	settleNack // or Reject
 )
 
 // A handlerAcknowledger is the amqp.Acknowledger of a handler's Delivery. It reaches its call only
 // through a function, because printers such as go-spew follow pointers. They would show the broker's
 // password, and read the consumer's state while it changes.
 type handlerAcknowledger struct {
-	request func(settlement) error
+	call func() *handlerCall
 }
 
-func (a *handlerAcknowledger) Ack(uint64, bool) error { return a.request(settleAck) }
+func (a *handlerAcknowledger) Ack(uint64, bool) error { return a.call().request(settleAck) }
 
-func (a *handlerAcknowledger) Nack(tag uint64, _, requeue bool) error { return a.Reject(tag, requeue) }
+func (a *handlerAcknowledger) Reject(uint64, bool) error { return a.call().request(settleNack) }
 
-func (a *handlerAcknowledger) Reject(_ uint64, requeue bool) error {
-	if requeue {
-		return a.request(settleRequeue)
+func (a *handlerAcknowledger) Nack(_ uint64, multiple, _ bool) error {
+	err := a.call().request(settleNack)
+	if multiple {
+		return ErrSettledByRun // the earlier messages have their own results
 	}
-	return a.request(settleReject)
+	return err
 }
+
+// NackErr implements wire.NackRecorder.
+func (a *handlerAcknowledger) NackErr() error { return a.call().nackErr() }
 
 // request records a settlement. Only the first one counts, because a Nack is often deferred as a
-// fallback for an Ack.
+// fallback for an Ack. The error says that a Nack has come too late to keep the message.
 func (c *handlerCall) request(s settlement) error {
 	c.mu.Lock()
 	isFirst := c.requested == noSettlement
 	if isFirst {
 		c.requested = s
 	}
-	returnedNil := c.returnedNil
+	isTooLate := isFirst && s == settleNack && c.returnedNil
 	c.mu.Unlock()
-	if isFirst && returnedNil {
-		c.logIfIgnored(s)
+	if isTooLate {
+		c.worker.logger.Error(logLateNack, c.attributes()...)
+		return ErrSettledByRun
 	}
-	return ErrSettledByRun
+	return nil
 }
 
-// succeed records that the handler has returned nil.
-func (c *handlerCall) succeed() {
+// nackErr returns errNacked if the handler's first settlement was a Nack or Reject.
+func (c *handlerCall) nackErr() error {
 	c.mu.Lock()
-	c.returnedNil = true
-	requested := c.requested
-	c.mu.Unlock()
-	c.logIfIgnored(requested)
+	defer c.mu.Unlock()
+	if c.requested == settleNack {
+		return errNacked
+	}
+	return nil
 }
 
-// logIfIgnored logs a settlement that contradicts the message's acknowledgement.
-func (c *handlerCall) logIfIgnored(s settlement) {
-	switch s {
-	case settleRequeue:
-		c.worker.logger.Error(logIgnoredRequeue, c.attributes()...)
-	case settleReject:
-		c.worker.logger.Warn(logIgnoredReject, c.attributes()...)
-	case noSettlement, settleAck:
+// resultOfNil returns the result of a call whose handler has returned nil.
+func (c *handlerCall) resultOfNil() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.returnedNil = true
+	if c.requested == settleNack {
+		return errNacked
 	}
+	return nil
 }
 
 // attributes names the message in a line of the log.

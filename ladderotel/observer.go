@@ -17,6 +17,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/wire"
 )
 
 const (
@@ -321,7 +322,7 @@ func (o *Observer) Middleware(handler ladder.Handler) ladder.Handler {
 	return func(ctx context.Context, d *ladder.Delivery) error {
 		ctx, span := o.startProcessSpan(ctx, d)
 		defer span.End()
-		err := handler(ctx, d)
+		err := wire.HandlerResult(&d.Delivery, handler(ctx, d))
 		if kind := handlerErrorType(err); kind != "" {
 			span.SetAttributes(keyErrorType.String(kind))
 			span.SetStatus(codes.Error, fmt.Sprint(err)) // Sprint survives an Error method that panics

@@ -179,6 +179,8 @@ func TestTracesOfWhatGoesWrong(t *testing.T) {
 				case "nil":
 					var none *broken
 					return none
+				case "nack":
+					return d.Nack(false, true)
 				case "later":
 					if time.Since(d.NotBefore.Truncate(time.Hour)) < time.Minute {
 						return ladder.RetryAfter(2 * time.Minute)
@@ -187,7 +189,7 @@ func TestTracesOfWhatGoesWrong(t *testing.T) {
 				return nil
 			}))
 		p := b.PublisherWith(ladder.PublisherConfig{Connection: &ladder.Connection{Observer: o}})
-		for _, id := range []string{"panic", "timeout", "down", "nil", "later", "good"} {
+		for _, id := range []string{"panic", "timeout", "down", "nil", "nack", "later", "good"} {
 			require.NoError(t, p.PublishDelayed(t.Context(), "work", time.Second, amqp.Publishing{MessageId: id}))
 		}
 		time.Sleep(time.Minute)
@@ -209,7 +211,7 @@ func TestTracesOfWhatGoesWrong(t *testing.T) {
 		assert.Equal(t, map[string]string{
 			"publish panic": "", "publish timeout": "", "publish nil": "", "publish later": "", "publish good": "", "publish refused": "invalid", "publish ": "invalid",
 			"process panic": "panic", "process timeout": "timeout", "process nil": "error", "process later": "", "process good": "",
-			"publish down": "", "process down": "unavailable",
+			"publish down": "", "process down": "unavailable", "publish nack": "", "process nack": "error",
 		}, types)
 	})
 }

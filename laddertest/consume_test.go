@@ -159,7 +159,7 @@ func TestDeliveryLooksReal(t *testing.T) {
 		var got *ladder.Delivery
 		b.Consume(ladder.ConsumerConfig{Queue: "mails", Destinations: []string{"mail.due"}}, func(_ context.Context, d *ladder.Delivery) error {
 			got = d
-			assert.ErrorIs(t, d.Ack(false), ladder.ErrSettledByRun)
+			assert.NoError(t, d.Ack(false))
 			return nil
 		})
 		time.Sleep(1500 * time.Millisecond)

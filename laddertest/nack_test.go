@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/laddertest"
@@ -27,61 +28,122 @@ func consumeLogged(b *laddertest.Broker, handler ladder.Handler) *strings.Builde
 	return log
 }
 
-const (
-	requeueIgnored = `^\S+ level=ERROR .*Nack or Reject.*return an error.* queue=work destination=work message_id=id-17\n$`
-	rejectIgnored  = `^\S+ level=WARN .*Nack or Reject.*ladder.Permanent.* queue=work destination=work message_id=id-17\n$`
-	nothingLogged  = `^$`
-)
+const lateNackLine = `^\S+ level=ERROR .*Nack or Reject after.*return an error.* queue=work destination=work message_id=id-17\n$`
 
 var settlings = map[string]struct {
 	settle func(d *ladder.Delivery) error
-	want   string
+	nacks  bool
 }{
-	"Nack with requeue":   {func(d *ladder.Delivery) error { return d.Nack(false, true) }, requeueIgnored},
-	"Reject with requeue": {func(d *ladder.Delivery) error { return d.Reject(true) }, requeueIgnored},
-	"Nack of several":     {func(d *ladder.Delivery) error { return d.Nack(true, false) }, rejectIgnored},
-	"Reject":              {func(d *ladder.Delivery) error { return d.Reject(false) }, rejectIgnored},
-	"Ack":                 {func(d *ladder.Delivery) error { return d.Ack(false) }, nothingLogged},
+	"Nack with requeue":   {func(d *ladder.Delivery) error { return d.Nack(false, true) }, true},
+	"Nack":                {func(d *ladder.Delivery) error { return d.Nack(false, false) }, true},
+	"Reject with requeue": {func(d *ladder.Delivery) error { return d.Reject(true) }, true},
+	"Reject":              {func(d *ladder.Delivery) error { return d.Reject(false) }, true},
+	"Ack":                 {func(d *ladder.Delivery) error { return d.Ack(false) }, false},
+	"Ack of several":      {func(d *ladder.Delivery) error { return d.Ack(true) }, false},
 	"Ack before a deferred Nack": {func(d *ladder.Delivery) error {
 		defer func() { _ = d.Nack(false, true) }()
 		return d.Ack(false)
-	}, nothingLogged},
+	}, false},
 	"Nack before a deferred Ack": {func(d *ladder.Delivery) error {
 		defer func() { _ = d.Ack(false) }()
 		return d.Nack(false, true)
-	}, requeueIgnored},
+	}, true},
 	"Reject before a deferred Nack": {func(d *ladder.Delivery) error {
 		defer func() { _ = d.Nack(false, true) }()
 		return d.Reject(false)
-	}, rejectIgnored},
+	}, true},
 	"Nack of a changed message": {func(d *ladder.Delivery) error {
 		d.MessageId = "changed"
 		return d.Nack(false, true)
-	}, requeueIgnored},
+	}, true},
 }
 
-func TestNackIsLoggedIfTheHandlerReturnsNil(t *testing.T) {
+func TestNackFailsTheMessageIfTheHandlerReturnsNil(t *testing.T) {
 	t.Parallel()
 	for name, c := range settlings {
-		for when, start := range map[string]func(work *sync.WaitGroup, settle func()){
-			"in the handler":    func(_ *sync.WaitGroup, settle func()) { settle() },
-			"during the return": func(work *sync.WaitGroup, settle func()) { work.Go(settle) },
-			"after the return":  func(work *sync.WaitGroup, settle func()) { work.Go(func() { time.Sleep(time.Second); settle() }) },
-		} {
+		run(t, func(t *testing.T, b *laddertest.Broker) {
+			calls := 0
+			b.Consume(ladder.ConsumerConfig{Queue: "work", Destinations: []string{"work"}}, func(_ context.Context, d *ladder.Delivery) error {
+				calls++
+				return c.settle(d)
+			})
+			publish(t, b, "work", 0, "17")
+			b.Drain()
+			assert.Equal(t, 1, calls, name)
+			failed := b.Failed("work")
+			if !c.nacks {
+				assert.Empty(t, failed, name)
+				return
+			}
+			require.Len(t, failed, 1, name)
+			assert.Contains(t, failed[0].Failure.Reason, "called Nack or Reject, but returned nil", name)
+		})
+	}
+}
+
+func TestNackOfSeveralReturnsAnErrorAndKeepsItsMessage(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		consumeLogged(b, func(_ context.Context, d *ladder.Delivery) error {
+			assert.ErrorIs(t, d.Nack(true, true), ladder.ErrSettledByRun)
+			return nil
+		})
+		publish(t, b, "work", 0, "17")
+		b.Drain()
+		assert.Len(t, b.Failed("work"), 1)
+	})
+}
+
+func TestErrorAfterAckOrNackIsRetried(t *testing.T) {
+	t.Parallel()
+	for name, c := range settlings {
+		run(t, func(t *testing.T, b *laddertest.Broker) {
+			var attempts []int
+			b.Consume(ladder.ConsumerConfig{Queue: "work", Destinations: []string{"work"}}, func(_ context.Context, d *ladder.Delivery) error {
+				attempts = append(attempts, d.Attempt)
+				if d.Attempt > 1 {
+					return nil
+				}
+				assert.NoError(t, c.settle(d), name)
+				return errDown
+			})
+			publish(t, b, "work", 0, "17")
+			b.Drain()
+			assert.Equal(t, []int{1, 2}, attempts, name)
+			assert.Empty(t, b.Failed("work"), name)
+		})
+	}
+}
+
+// A Nack that races with the handler's return either keeps the message, or is reported.
+func TestLateNackIsLogged(t *testing.T) {
+	t.Parallel()
+	for name, c := range settlings {
+		for _, wait := range []time.Duration{0, time.Second} {
 			run(t, func(t *testing.T, b *laddertest.Broker) {
 				var work sync.WaitGroup
-				calls := 0
+				var err error
 				log := consumeLogged(b, func(_ context.Context, d *ladder.Delivery) error {
-					calls++
-					start(&work, func() { assert.ErrorIs(t, c.settle(d), ladder.ErrSettledByRun) })
+					work.Go(func() {
+						time.Sleep(wait)
+						err = c.settle(d)
+					})
 					return nil
 				})
 				publish(t, b, "work", 0, "17")
 				b.Advance(time.Hour)
 				work.Wait()
-				assert.Regexp(t, c.want, log.String(), "%s %s", name, when)
-				assert.Equal(t, 1, calls, "the message is acknowledged")
-				assert.Empty(t, b.Failed("work"))
+				switch kept := len(b.Failed("work")) > 0; {
+				case kept:
+					assert.True(t, c.nacks && wait == 0, name)
+					assert.NoError(t, err, name)
+				case c.nacks:
+					assert.ErrorIs(t, err, ladder.ErrSettledByRun, name)
+					assert.Regexp(t, lateNackLine, log.String(), name)
+				default:
+					assert.NoError(t, err, name)
+					assert.Empty(t, log.String(), name)
+				}
 			})
 		}
 	}
@@ -111,22 +173,23 @@ func TestNackIsNotLoggedIfTheAttemptFails(t *testing.T) {
 	}
 }
 
-// Each kind has its own limit, so that many warnings can't hide an error.
-func TestManyNacksLogFewLines(t *testing.T) {
+func TestManyLateNacksLogFewLines(t *testing.T) {
 	t.Parallel()
 	run(t, func(t *testing.T, b *laddertest.Broker) {
+		var kept []*ladder.Delivery
 		log := consumeLogged(b, func(_ context.Context, d *ladder.Delivery) error {
-			_ = d.Reject(string(d.Body) == "requeue")
+			kept = append(kept, d)
 			return nil
 		})
-		for _, body := range []string{"drop", "requeue"} {
-			for range 100 {
-				publish(t, b, "work", 0, body)
-			}
+		for range 100 {
+			publish(t, b, "work", 0, "17")
+		}
+		b.Drain()
+		for _, d := range kept {
+			_ = d.Reject(true)
 		}
 		b.Advance(time.Hour)
-		assert.Equal(t, 6, strings.Count(log.String(), "level=WARN"))
 		assert.Equal(t, 6, strings.Count(log.String(), "level=ERROR"))
-		assert.Equal(t, 2, strings.Count(log.String(), "lines_omitted=94"))
+		assert.Equal(t, 1, strings.Count(log.String(), "lines_omitted=94"))
 	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/safe"
+	"github.com/rabbitladder/ladder/internal/wire"
 )
 
 // A Claimer remembers which messages have been handled. [Deduplicate] uses it to skip duplicates.
@@ -62,8 +63,8 @@ const (
 //
 // A duplicate is acknowledged. If another handler is processing the message, or Claim fails, the
 // message is tried again after ten seconds, or after the ladder's longest delay if that is shorter.
-// This retry does not count as an attempt. If the handler panics or returns an error, the claim is
-// released.
+// This retry does not count as an attempt. If the handler panics, returns an error, or fails the
+// message with Nack or Reject, the claim is released.
 //
 // If the handler returns [ladder.Unavailable], the consumer holds back (pauses) as usual. Claim can
 // return such an error too, while the Claimer's database is down. The consumer treats a skipped
@@ -123,7 +124,7 @@ func Deduplicate(claimer Claimer, logger *slog.Logger) func(ladder.Handler) ladd
 					err = errors.Join(err, fmt.Errorf("ladder: release %s: %w", key, failed))
 				}
 			}()
-			err = handler(ctx, d)
+			err = wire.HandlerResult(&d.Delivery, handler(ctx, d))
 			handled = err == nil
 			return err
 		}

@@ -178,3 +178,31 @@ func TestDeduplicateAcknowledgesADuplicateIfItsLoggerPanics(t *testing.T) {
 	deduplicate := middleware.Deduplicate(&fakeClaimer{first: false}, slog.New(slog.NewTextHandler(panickingWriter{}, nil)))
 	assert.NoError(t, deduplicate(nil)(t.Context(), dedupDelivery("m")))
 }
+
+func TestDeduplicateDoesNotRecordANackedMessage(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
+		var claimer laddertest.Claimer
+		calls := 0
+		handler := middleware.Deduplicate(&claimer, nil)(func(_ context.Context, d *ladder.Delivery) error {
+			defer func() { _ = d.Nack(false, true) }()
+			if calls++; calls == 1 {
+				return nil
+			}
+			return d.Ack(false)
+		})
+		b.Consume(ladder.ConsumerConfig{Queue: "work"}, handler)
+		b.Enqueue("work", amqp.Publishing{MessageId: "17"})
+		b.Drain()
+		assert.Len(t, b.Failed("work"), 1)
+		assert.Empty(t, claimer.Completed())
+
+		b.Enqueue("work", amqp.Publishing{MessageId: "17"})
+		b.Drain()
+		assert.Equal(t, 2, calls)
+		assert.Equal(t, []string{"work/17"}, claimer.Completed())
+	})
+}

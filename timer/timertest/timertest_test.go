@@ -436,6 +436,18 @@ func TestFirstTime(t *testing.T) {
 	}
 }
 
+func TestFirstTimeIsUndoneAfterANack(t *testing.T) {
+	run(t, func(s *site) {
+		s.handler = func(ctx context.Context, d *ladder.Delivery) error {
+			require.True(s, must(s.timers.FirstTime(ctx, nil, d.Queue, d.MessageId)))
+			return d.Nack(false, true)
+		}
+		id := s.schedule("k", 0).MessageID
+		s.Drain()
+		require.True(s, must(s.timers.FirstTime(s.Context(), nil, "mailer", id)))
+	})
+}
+
 func TestUnsendable(t *testing.T) {
 	run(t, func(s *site) {
 		s.timers = timertest.NewWith(s.T, s.Broker, timer.Config{}, ladder.PublisherConfig{MaxMessageBytes: 5})

@@ -16,7 +16,7 @@ var testsOfMishaps = []string{
 	// Handlers fail, and there is a journal.
 	"TestFailingHandlersAreNotWell",
 	// A handler calls Nack, and returns nil.
-	"TestNackIsLoggedIfTheHandlerReturnsNil",
+	"TestNackFailsTheMessageIfTheHandlerReturnsNil TestStatusNamesMishaps",
 	// A provider is down.
 	"TestStatusNamesMishaps TestFaultLongAlertsFireAndStaySilent",
 	// One customer is down.

@@ -100,11 +100,12 @@ func TestConsumerSettlesItself(t *testing.T) {
 		})
 	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
-	for range 3 {
-		require.ErrorIs(t, fixture.Receive(t, errs), ladder.ErrSettledByRun)
+	for _, want := range []error{nil, ladder.ErrSettledByRun, nil} {
+		require.ErrorIs(t, fixture.Receive(t, errs), want)
 	}
 	require.NoError(t, stop())
 	assert.Zero(t, fixture.MessageCount(t, url, "work"))
+	assert.Zero(t, fixture.MessageCount(t, url, "work.failed"))
 }
 
 func TestConsumerConcurrency(t *testing.T) {

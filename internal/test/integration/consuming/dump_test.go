@@ -99,7 +99,7 @@ func TestDeliveriesAndEventsAreSafeToPrint(t *testing.T) {
 	rabbit := d.connection(d.userURL())
 	handle := func(_ context.Context, delivery *ladder.Delivery) error {
 		dump(d, "handler", delivery)
-		d.dumpError("Ack", delivery.Ack(false))
+		d.dumpError("Nack", delivery.Nack(true, false))
 		_, err := json.Marshal(delivery)
 		assert.NoError(t, err)
 		assert.True(t, reflect.DeepEqual(delivery, new(*delivery)), "a function as the Acknowledger would make a copy unequal")
