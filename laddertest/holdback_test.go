@@ -275,10 +275,27 @@ func TestLateMessagesAreLoggedAgainAfterTheBacklog(t *testing.T) {
 	})
 }
 
+func TestWaitWithoutAnErrorFailsTheMessage(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		calls := 0
+		b.Consume(ladder.ConsumerConfig{Queue: "work", Destinations: []string{"work"}}, func(context.Context, *ladder.Delivery) error {
+			calls++
+			return ladder.UnavailableFor(nil, time.Minute)
+		})
+		publishMany(t, b, "work", 2)
+		b.Advance(0)
+		assert.Equal(t, 2, calls, "the consumer does not hold back")
+		require.Len(t, b.Failed("work"), 2)
+		assert.Contains(t, b.Failed("work")[0].Failure.Reason, "a nil error, to UnavailableFor")
+	})
+}
+
 func TestUnavailable(t *testing.T) {
 	t.Parallel()
 	require.NoError(t, ladder.Unavailable(nil))
-	require.NoError(t, ladder.UnavailableFor(nil, time.Second))
+	require.NoError(t, ladder.UnavailableFor(nil, 0))
+	require.NoError(t, ladder.UnavailableFor(nil, -time.Second))
 	for err, want := range map[error]time.Duration{
 		ladder.Unavailable(errDown):                                          0,
 		ladder.UnavailableFor(errDown, -time.Second):                         0,
