@@ -1,16 +1,18 @@
 package ladder
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
-	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/rabbitladder/ladder/internal/setting"
 )
 
-// Go reads a plain number, as in RetryAfter(60), as nanoseconds. This file warns of durations that
-// are so short that they probably lack their unit. It also tells of delays that the levels make at
-// least twice as long.
+// Go reads a plain number, as in RetryAfter(60), as nanoseconds. This file refuses settings that are
+// so short that they probably lack their unit, and warns of such delays. It also tells of delays
+// that the levels make at least twice as long.
 
 const (
 	logNoUnit = "ladder: a duration under a millisecond may lack its unit; a plain number means nanoseconds, " +
@@ -28,7 +30,7 @@ type namedDuration struct {
 func (d namedDuration) String() string { return d.name + " " + d.value.String() }
 
 // A unitWarning logs each of its two lines at most once for a publisher or a consumer, because a
-// correct program can give short durations too, for example from a jitter or from time.Until.
+// correct program can give short delays too, for example from a jitter or from time.Until.
 type unitWarning struct {
 	ladder        *Ladder
 	logger        *slog.Logger
@@ -36,20 +38,10 @@ type unitWarning struct {
 	loggedRounded atomic.Bool
 }
 
-// check logs the durations that may lack their unit. The subject is the queue or destination that
-// they are for.
-func (u *unitWarning) check(subject slog.Attr, durations ...namedDuration) {
-	if u.loggedNoUnit.Load() {
-		return
-	}
-	var short []string
-	for _, d := range durations {
-		if 0 < d.value && d.value < time.Millisecond {
-			short = append(short, d.String())
-		}
-	}
-	if len(short) > 0 && u.loggedNoUnit.CompareAndSwap(false, true) {
-		u.logger.Warn(logNoUnit, subject, slog.String("durations", strings.Join(short, ", ")))
+// check logs a delay that may lack its unit. The subject is the queue or destination that it is for.
+func (u *unitWarning) check(subject slog.Attr, delay namedDuration) {
+	if setting.LacksUnit(delay.value) && u.loggedNoUnit.CompareAndSwap(false, true) {
+		u.logger.Warn(logNoUnit, subject, slog.String("durations", delay.String()))
 	}
 }
 
@@ -87,23 +79,11 @@ func (u *unitWarning) checkResult(queue string, err error) {
 	}
 }
 
-// checkUnits checks a consumer's configuration, and returns the consumer's unitWarning.
-func (c ConsumerConfig) checkUnits(l *Ladder) *unitWarning {
-	durations := append(c.Connection.durations(), namedDuration{"HandlerTimeout", c.HandlerTimeout}, namedDuration{"MaxAge", c.MaxAge})
-	// Zero selects the default of these two fields, so a program that wants none gives 1 ns.
-	for _, d := range []namedDuration{{"ShutdownTimeout", c.ShutdownTimeout}, {"LateAfter", c.LateAfter}} {
-		if d.value != time.Nanosecond {
-			durations = append(durations, d)
-		}
-	}
-	if policy, ok := c.Retry.(interface{ durations() []namedDuration }); ok {
-		durations = append(durations, policy.durations()...)
-	}
+// newUnitWarning returns a consumer's unitWarning, which has checked the first wait of a retry.
+func (c ConsumerConfig) newUnitWarning(l *Ladder) *unitWarning {
 	logger, _ := c.Connection.loggerAndObserver()
 	u := &unitWarning{ladder: l, logger: logger}
-	subject := slog.String("queue", c.Queue)
-	u.check(subject, durations...)
-	u.checkRounding(subject, firstWait(c.Retry))
+	u.checkRounding(slog.String("queue", c.Queue), firstWait(c.Retry))
 	return u
 }
 
@@ -125,33 +105,57 @@ func firstWait(policy RetryPolicy) namedDuration {
 	return namedDuration{}
 }
 
-// checkUnits checks a publisher's configuration. A consumer's own publisher is not checked, because
-// the consumer warns of their Connection.
-func (p *Publisher) checkUnits() {
-	durations := append(p.config.Connection.durations(), namedDuration{"Timeout", p.config.Timeout})
-	p.units.check(slog.String("ladder", p.ladder.String()), durations...)
+// requireUnits takes the results of the checks in package setting, and returns the first error as
+// an invalid configuration.
+func requireUnits(results ...error) error {
+	if err := cmp.Or(results...); err != nil {
+		return fmt.Errorf("%w: %w", ErrInvalidConfig, err)
+	}
+	return nil
 }
 
-// durations returns the timeouts of c, which can be nil.
-func (c *Connection) durations() []namedDuration {
-	if c == nil {
-		return nil
+func (c Config) checkUnits() error {
+	return requireUnits(setting.CheckWait("MaxHoldingDelay", c.MaxHoldingDelay))
+}
+
+func (c PublisherConfig) checkUnits() error {
+	return requireUnits(setting.CheckLimit("Timeout", c.Timeout))
+}
+
+func (c ConsumerConfig) checkUnits() error {
+	return requireUnits(
+		setting.CheckLimit("HandlerTimeout", c.HandlerTimeout),
+		setting.CheckLimit("MaxAge", c.MaxAge),
+		setting.CheckWait("ShutdownTimeout", c.ShutdownTimeout),
+		setting.CheckWait("LateAfter", c.LateAfter),
+	)
+}
+
+func (b ExponentialBackoff) checkUnits() error {
+	return requireUnits(setting.CheckWait("Retry.Initial", b.Initial), setting.CheckWait("Retry.Max", b.Max))
+}
+
+func (s FixedSteps) checkUnits() error {
+	results := make([]error, len(s))
+	for i, step := range s {
+		results[i] = setting.CheckWait(fmt.Sprintf("Retry[%d]", i), step)
 	}
-	return []namedDuration{
+	return requireUnits(results...)
+}
+
+// checkTimeouts also refuses a negative timeout.
+func (c *Connection) checkTimeouts() error {
+	for _, timeout := range []namedDuration{
 		{"Connection.DialTimeout", c.DialTimeout},
 		{"Connection.WriteTimeout", c.WriteTimeout},
 		{"Connection.SetupTimeout", c.SetupTimeout},
+	} {
+		if timeout.value < 0 {
+			return invalidConfig(timeout.name, timeout.value, "must be positive")
+		}
+		if err := requireUnits(setting.CheckLimit(timeout.name, timeout.value)); err != nil {
+			return err
+		}
 	}
-}
-
-func (b ExponentialBackoff) durations() []namedDuration {
-	return []namedDuration{{"Retry.Initial", b.Initial}, {"Retry.Max", b.Max}}
-}
-
-func (s FixedSteps) durations() []namedDuration {
-	steps := make([]namedDuration, len(s))
-	for i, step := range s {
-		steps[i] = namedDuration{fmt.Sprintf("Retry[%d]", i), step}
-	}
-	return steps
+	return nil
 }

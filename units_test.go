@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -51,6 +52,7 @@ var roundedLine = regexp.MustCompile(`level=INFO msg="[^"]*Config\.Unit[^"]*anot
 func TestEachDurationOfAConfigurationNeedsItsUnit(t *testing.T) {
 	t.Parallel()
 	type configs struct {
+		ladder     ladder.Config
 		connection *ladder.Connection
 		publisher  ladder.PublisherConfig
 		consumer   ladder.ConsumerConfig
@@ -63,6 +65,10 @@ func TestEachDurationOfAConfigurationNeedsItsUnit(t *testing.T) {
 		_, err := ladder.NewConsumer(l, c.consumer)
 		return err
 	}
+	create := func(_ *ladder.Ladder, c *configs) error {
+		_, err := ladder.New(c.ladder)
+		return err
+	}
 	publish := func(l *ladder.Ladder, c *configs) error {
 		c.publisher.Connection = c.connection
 		_, err := internals.NewPublisher(l, c.publisher, routing{})
@@ -73,6 +79,7 @@ func TestEachDurationOfAConfigurationNeedsItsUnit(t *testing.T) {
 		of     func(*configs) reflect.Value
 		create func(*ladder.Ladder, *configs) error
 	}{
+		{"", func(c *configs) reflect.Value { return reflect.ValueOf(&c.ladder) }, create},
 		{"Connection.", func(c *configs) reflect.Value { return reflect.ValueOf(c.connection) }, consume},
 		{"", func(c *configs) reflect.Value { return reflect.ValueOf(&c.publisher) }, publish},
 		{"", func(c *configs) reflect.Value { return reflect.ValueOf(&c.consumer) }, consume},
@@ -83,17 +90,36 @@ func TestEachDurationOfAConfigurationNeedsItsUnit(t *testing.T) {
 			if !field.IsExported() || field.Type != reflect.TypeFor[time.Duration]() {
 				continue
 			}
-			var log unitLog
-			c := &configs{connection: log.connection()}
-			subject.of(c).Elem().FieldByIndex(field.Index).SetInt(30)
-			want := subject.prefix + field.Name + " 30ns"
-			if err := subject.create(small(t), c); err != nil {
-				require.ErrorContains(t, err, want)
-				continue
+			name := subject.prefix + field.Name
+			createWith := func(d time.Duration) error {
+				c := &configs{connection: new(unitLog).connection()}
+				c.backoff.Initial = time.Nanosecond // so that any Max is valid
+				subject.of(c).Elem().FieldByIndex(field.Index).SetInt(int64(d))
+				return subject.create(small(t), c)
 			}
-			assert.Equal(t, []string{want}, log.warned())
+			for _, short := range []time.Duration{2, 30, time.Millisecond - 1} {
+				err := createWith(short)
+				require.ErrorIs(t, err, ladder.ErrInvalidConfig, name)
+				require.ErrorContains(t, err, name+" "+short.String())
+			}
+			assert.Equal(t, slices.Contains(canBeAtOnce, name), createWith(time.Nanosecond) == nil, name)
+			assert.Equal(t, name != "Connection.Heartbeat", createWith(time.Millisecond) == nil, name)
 		}
 	}
+}
+
+var canBeAtOnce = []string{"MaxHoldingDelay", "ShutdownTimeout", "LateAfter", "Retry.Initial", "Retry.Max"}
+
+func TestEachStepNeedsItsUnit(t *testing.T) {
+	t.Parallel()
+	create := func(policy ladder.RetryPolicy) error {
+		_, err := ladder.NewConsumer(small(t), ladder.ConsumerConfig{Connection: new(unitLog).connection(), Queue: "work", Retry: policy})
+		return err
+	}
+	require.NoError(t, create(ladder.FixedSteps{0, time.Nanosecond, time.Millisecond}))
+	require.ErrorIs(t, create(&ladder.FixedSteps{60}), ladder.ErrInvalidConfig)
+	assert.EqualError(t, create(ladder.FixedSteps{time.Second, 600}), ladder.ErrInvalidConfig.Error()+
+		": Retry[1] 600ns: must be at least 1ms; a plain number means nanoseconds, so give it a unit, as in 600 * time.Second")
 }
 
 // handleAll consumes 20 messages. The handler returns the result at its first call for each.
@@ -122,16 +148,8 @@ func TestConsumerWarnsOnceOfMissingUnits(t *testing.T) {
 		result error
 		want   []string
 	}{
-		"several settings": {
-			ladder.ConsumerConfig{HandlerTimeout: 30, Retry: ladder.FixedSteps{60, time.Second, 3600}},
-			ladder.RetryAfter(60),
-			[]string{"HandlerTimeout 30ns, Retry[0] 60ns, Retry[2] 3.6µs"},
-		},
-		"a backoff":        {ladder.ConsumerConfig{Retry: ladder.ExponentialBackoff{Initial: 1, Max: 60}}, nil, []string{"Retry.Initial 1ns, Retry.Max 60ns"}},
-		"pointer to steps": {ladder.ConsumerConfig{Retry: &ladder.FixedSteps{least - 1}}, nil, []string{"Retry[0] 999.999µs"}},
-		"RetryAfter":       {ladder.ConsumerConfig{}, fmt.Errorf("locked: %w", ladder.RetryAfter(60)), []string{"RetryAfter 60ns"}},
-		"UnavailableFor":   {ladder.ConsumerConfig{}, ladder.UnavailableFor(errTest, 5), []string{"UnavailableFor 5ns"}},
-		"2 ns":             {ladder.ConsumerConfig{ShutdownTimeout: 2, LateAfter: 2}, nil, []string{"ShutdownTimeout 2ns, LateAfter 2ns"}},
+		"RetryAfter":     {ladder.ConsumerConfig{}, fmt.Errorf("locked: %w", ladder.RetryAfter(60)), []string{"RetryAfter 60ns"}},
+		"UnavailableFor": {ladder.ConsumerConfig{}, ladder.UnavailableFor(errTest, 5), []string{"UnavailableFor 5ns"}},
 
 		"1 ns for none": {ladder.ConsumerConfig{ShutdownTimeout: 1, LateAfter: 1}, nil, nil},
 		"zero":          {ladder.ConsumerConfig{Retry: ladder.FixedSteps{0}}, ladder.RetryAfter(0), nil},
@@ -170,31 +188,27 @@ func TestPublisherWarnsOnceOfMissingUnits(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]struct {
-		dialTimeout time.Duration
-		publish     func(context.Context, *ladder.Publisher) error
-		want        []string
+		publish func(context.Context, *ladder.Publisher) error
+		want    []string
 	}{
-		"a delay":        {0, single(300), []string{"delay 300ns"}},
-		"its connection": {10, single(300), []string{"Connection.DialTimeout 10ns"}},
-		"a batch": {0, func(ctx context.Context, p *ladder.Publisher) error {
+		"a delay": {single(300), []string{"delay 300ns"}},
+		"a batch": {func(ctx context.Context, p *ladder.Publisher) error {
 			return p.PublishBatch(ctx, []ladder.Message{{Destination: "work"}, {Destination: "work", Delay: 5}, {Destination: "work", Delay: 6}})
 		}, []string{"delay 5ns"}},
 
-		"no delay":      {0, single(0), nil},
-		"negative":      {0, single(-300), nil},
-		"a millisecond": {0, single(time.Millisecond), nil},
-		"an instant": {0, func(ctx context.Context, p *ladder.Publisher) error {
+		"no delay":      {single(0), nil},
+		"negative":      {single(-300), nil},
+		"a millisecond": {single(time.Millisecond), nil},
+		"an instant": {func(ctx context.Context, p *ladder.Publisher) error {
 			return p.PublishAt(ctx, "work", time.Now().Add(300), amqp.Publishing{})
 		}, nil},
-		"an instant in a batch": {0, func(ctx context.Context, p *ladder.Publisher) error {
+		"an instant in a batch": {func(ctx context.Context, p *ladder.Publisher) error {
 			return p.PublishBatch(ctx, []ladder.Message{{Destination: "work", At: time.Now().Add(300)}})
 		}, nil},
 	} {
 		laddertest.Run(t, small(t), func(t *testing.T, b *laddertest.Broker) {
 			var log unitLog
-			connection := log.connection()
-			connection.DialTimeout = c.dialTimeout
-			p := b.PublisherWith(ladder.PublisherConfig{Connection: connection})
+			p := b.PublisherWith(ladder.PublisherConfig{Connection: log.connection()})
 			for range 3 {
 				require.NoError(t, c.publish(t.Context(), p))
 			}

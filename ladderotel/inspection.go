@@ -14,6 +14,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/safe"
+	"github.com/rabbitladder/ladder/internal/setting"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -113,6 +114,13 @@ func RegisterInspection(inspector Inspector, config InspectionConfig) (*Inspecti
 		return nil, fmt.Errorf("%w: Timeout %v: must be positive", ladder.ErrInvalidConfig, config.Timeout)
 	case config.Wait < 0:
 		return nil, fmt.Errorf("%w: Wait %v: must be positive", ladder.ErrInvalidConfig, config.Wait)
+	}
+	if err := cmp.Or(
+		setting.CheckWait("MinInterval", config.MinInterval),
+		setting.CheckLimit("Timeout", config.Timeout),
+		setting.CheckWait("Wait", config.Wait),
+	); err != nil {
+		return nil, fmt.Errorf("%w: %w", ladder.ErrInvalidConfig, err)
 	}
 	i := &Inspection{inspector: inspector, config: config, baseAttributes: newBaseAttributes(inspector.Ladder(), config.Attributes)}
 	i.ctx, i.cancel = context.WithCancel(context.Background())

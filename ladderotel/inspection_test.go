@@ -212,6 +212,9 @@ func TestInspectionConfig(t *testing.T) {
 		register(look, ladderotel.InspectionConfig{MinInterval: -1}),
 		register(look, ladderotel.InspectionConfig{Timeout: -1}),
 		register(look, ladderotel.InspectionConfig{Wait: -1}),
+		register(look, ladderotel.InspectionConfig{MinInterval: 30}),
+		register(look, ladderotel.InspectionConfig{Timeout: 30}),
+		register(look, ladderotel.InspectionConfig{Wait: 5}),
 	} {
 		require.ErrorIs(t, err, ladder.ErrInvalidConfig)
 	}

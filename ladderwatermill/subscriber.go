@@ -44,8 +44,7 @@ type Subscriber struct {
 // A RateLimit applies to each topic separately, for all subscribers of the group together.
 //
 // Queue, Destinations and HandlerTimeout must be empty. The topic determines the queue and the
-// destination. For a timeout, use middleware.Timeout. An error wraps [ladder.ErrInvalidConfig]. If
-// a duration may lack its unit, NewSubscriber logs a warning, in which "topic" stands for any topic.
+// destination. For a timeout, use middleware.Timeout. An error wraps [ladder.ErrInvalidConfig].
 func NewSubscriber(l *ladder.Ladder, group string, config ladder.ConsumerConfig) (*Subscriber, error) {
 	if config.Queue != "" || config.Destinations != nil || config.HandlerTimeout != 0 {
 		return nil, fmt.Errorf("%w: Queue %q, Destinations %q and HandlerTimeout %v must be empty: use the topic and middleware.Timeout",

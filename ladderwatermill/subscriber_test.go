@@ -434,6 +434,7 @@ func TestRefusals(t *testing.T) {
 		"Queue":          {Queue: "q"},
 		"Destinations":   {Destinations: []string{"d"}},
 		"HandlerTimeout": {HandlerTimeout: time.Second},
+		"Retry[0] 60ns":  {Retry: ladder.FixedSteps{60}},
 		"Retry.Max":      {Retry: ladder.ExponentialBackoff{Max: -1}},
 		"Concurrency":    {Concurrency: -1},
 	} {

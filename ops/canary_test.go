@@ -18,6 +18,7 @@ func TestCanaryConfigurationsThatCannotBe(t *testing.T) {
 	require.NoError(t, err)
 	for says, config := range map[string]ops.CanaryConfig{
 		"MaxDelay 1m0s": {MaxDelay: time.Minute}, "MaxDelay 1ms": {MaxDelay: time.Millisecond}, "Tolerance -1s": {Tolerance: -time.Second},
+		"Tolerance 10ns": {Tolerance: 10},
 	} {
 		_, err := o.Canary(t.Context(), config)
 		require.ErrorIs(t, err, ladder.ErrInvalidConfig)

@@ -23,6 +23,7 @@ func TestConfigurationsThatCannotBe(t *testing.T) {
 		"ManagementURL":          {Ladder: l, Connection: connection, ManagementURL: "localhost:15672"},
 		"Destinations":           {Ladder: l, Connection: connection, Destinations: []string{"a.*"}},
 		"Allowance -1s":          {Ladder: l, Connection: connection, Allowance: -time.Second},
+		"Allowance 60ns":         {Ladder: l, Connection: connection, Allowance: 60},
 		"Connection.DialTimeout": {Ladder: l, Connection: &ladder.Connection{URLs: []string{"amqp://localhost/"}, DialTimeout: -1}},
 	} {
 		_, err := ops.New(config)
