@@ -98,3 +98,34 @@ func TestConsumeFailedQueue(t *testing.T) {
 		assert.Equal(t, []record{{time.Minute, "mails.failed", "hello", 1, 0}}, undertaker.seen)
 	})
 }
+
+func TestConsumerOfAFailedQueueHasItsOwnAttempts(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		retry := ladder.FixedSteps{time.Second, time.Second}
+		b.Consume(ladder.ConsumerConfig{Queue: "mails", Destinations: []string{"mail.due"}, Retry: retry}, func(context.Context, *ladder.Delivery) error {
+			return errDown
+		})
+		var seen []*ladder.Delivery
+		var attempts []int
+		b.Consume(ladder.ConsumerConfig{Queue: "mails.failed", Retry: retry}, func(_ context.Context, d *ladder.Delivery) error {
+			seen = append(seen, d)
+			attempts = append(attempts, d.Attempt)
+			if len(seen)%2 == 1 {
+				return ladder.RetryAfter(time.Second)
+			}
+			return assert.AnError
+		})
+		publish(t, b, "mail.due", 0, "hello")
+		b.Advance(time.Hour)
+		require.Equal(t, []int{1, 1, 2, 2, 3, 3}, attempts)
+		assert.EqualValues(t, 3, seen[0].Headers[ladder.HeaderAttempt])
+		assert.Equal(t, errDown.Error(), seen[1].Failure.Reason)
+		failed := b.Failed("mails.failed")
+		require.Len(t, failed, 1)
+		assert.Equal(t, 3, failed[0].Attempt)
+		assert.Equal(t, "mail.due", failed[0].Destination)
+		assert.Equal(t, "mails.failed", failed[0].Failure.Queue)
+		assert.Equal(t, assert.AnError.Error(), failed[0].Failure.Reason)
+	})
+}

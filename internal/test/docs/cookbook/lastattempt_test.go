@@ -3,7 +3,6 @@ package cookbook
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -15,20 +14,6 @@ import (
 
 	"github.com/rabbitladder/ladder"
 )
-
-// docs: begin
-
-func untilDone(act ladder.Handler, wait time.Duration) ladder.Handler {
-	return func(ctx context.Context, d *ladder.Delivery) error {
-		if err := act(ctx, d); err != nil {
-			slog.ErrorContext(ctx, "acting on a failed message", "id", d.MessageId, "error", err)
-			return ladder.RetryAfter(wait)
-		}
-		return nil
-	}
-}
-
-// docs: end
 
 // failForGood lets a message fail twice in the queue mailer. The handler consumes the failed queue.
 func failForGood(t *testing.T, handler ladder.Handler, startsFirst bool) *site {
@@ -55,24 +40,24 @@ func TestActionAfterTheLastAttemptIsRepeated(t *testing.T) {
 	for _, startsFirst := range []bool{false, true} {
 		var count atomic.Int64
 		calls := make(chan *ladder.Delivery, 100)
-		failForGood(t, untilDone(func(_ context.Context, d *ladder.Delivery) error {
+		failForGood(t, func(_ context.Context, d *ladder.Delivery) error {
 			calls <- d
 			if count.Add(1) <= failures {
-				return errors.New("the database is busy")
+				return ladder.RetryAfter(time.Millisecond)
 			}
 			return nil
-		}, time.Millisecond), startsFirst)
+		}, startsFirst)
 		for range failures + 1 {
 			d := next(t, calls)
 			assert.Equal(t, "order 17", string(d.Body))
-			assert.Equal(t, 2, d.Attempt)
+			assert.Equal(t, 1, d.Attempt)
 			require.NotNil(t, d.Failure)
 			assert.Equal(t, "no such mailbox", d.Failure.Reason)
 		}
 	}
 }
 
-func TestPlainErrorAfterTheLastAttemptGetsNoRetry(t *testing.T) {
+func TestPlainErrorAfterTheLastAttemptIsRetried(t *testing.T) {
 	t.Parallel()
 	var count atomic.Int64
 	s := failForGood(t, func(context.Context, *ladder.Delivery) error {
@@ -80,5 +65,5 @@ func TestPlainErrorAfterTheLastAttemptGetsNoRetry(t *testing.T) {
 		return errors.New("the database is busy")
 	}, false)
 	assert.Equal(t, "order 17", string(s.take(t, "mailer.failed.failed").Body))
-	assert.EqualValues(t, 1, count.Load())
+	assert.EqualValues(t, 2, count.Load())
 }

@@ -132,8 +132,9 @@ func (b *books) fail(_ context.Context, d *ladder.Delivery) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.failed[fixture.NumberOf(d)]++
-	if want := fateOf(fixture.NumberOf(d)).attempts; d.Attempt != want {
-		return fmt.Errorf("message %s failed after %d attempts, not %d", d.MessageId, d.Attempt, want)
+	attempts := d.Headers[ladder.HeaderAttempt]
+	if want := fateOf(fixture.NumberOf(d)).attempts; attempts != int64(want) {
+		return fmt.Errorf("message %s failed after %v attempts, not %d", d.MessageId, attempts, want)
 	}
 	return nil
 }
