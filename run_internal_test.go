@@ -98,3 +98,38 @@ func TestRunLogsThatItHasOnlyAPublisher(t *testing.T) {
 		assert.Empty(t, log, "the error is the reason")
 	})
 }
+
+func TestRunRefusesConsumersThatTakeEachOthersMessages(t *testing.T) {
+	t.Parallel()
+	l, err := New(Config{})
+	require.NoError(t, err)
+	const url = "amqp://ann:secret@127.0.0.1:1/shop"
+	part := func(url, queue string, destinations ...string) Part {
+		c, err := NewConsumer(l, ConsumerConfig{Connection: &Connection{URLs: []string{url}}, Queue: queue, Destinations: destinations})
+		require.NoError(t, err)
+		return c.With(Mux{}.Handle)
+	}
+	for name, c := range map[string]struct {
+		other   Part
+		refused bool
+	}{
+		"other destinations": {part(url, "api", "c"), true},
+		"another user":       {part("amqp://bob:secret@127.0.0.1:1/shop", "api", "c"), true},
+
+		"the same destinations": {part(url, "api", "b", "a"), false},
+		"one in common":         {part(url, "api", "b", "c"), false},
+		"no destinations":       {part(url, "api"), false},
+		"another queue":         {part(url, "web", "c"), false},
+		"another virtual host":  {part("amqp://ann:secret@127.0.0.1:1/bank", "api", "c"), false},
+		"another port":          {part("amqp://ann:secret@127.0.0.1:2/shop", "api", "c"), false},
+		"another host":          {part("amqp://ann:secret@127.0.0.2:1/shop", "api", "c"), false},
+	} {
+		_, err := newService([]Part{part(url, "api", "a", "b"), part(url, "between", "d"), c.other})
+		if !c.refused {
+			require.NoError(t, err, name)
+			continue
+		}
+		require.ErrorIs(t, err, ErrInvalidConfig, name)
+		assert.ErrorContains(t, err, `Queue "api": its consumers for ["a" "b"] and for ["c"] would take each other's messages`, name)
+	}
+}
