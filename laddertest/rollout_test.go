@@ -41,6 +41,27 @@ func TestMuxLeavesAnUnknownDestinationToTheNextRelease(t *testing.T) {
 	}
 }
 
+func TestMuxLeavesAnUnknownRoutingKeyToTheNextRelease(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		mux := ladder.Mux{}
+		b.Consume(ladder.ConsumerConfig{Queue: "billing", Retry: ladder.NoRetry{}}, mux.Handle)
+		b.BindExchange("billing", "shop", "order.#")
+		b.EnqueueFrom("billing", "shop", "order.refunded", amqp.Publishing{})
+		require.NoError(t, b.PublisherWith(ladder.PublisherConfig{Exchange: "shop"}).PublishDelayed(t.Context(), "order.refunded", time.Second, amqp.Publishing{}))
+		b.Advance(10 * time.Minute)
+		var routes []string
+		mux["order.*"] = func(_ context.Context, d *ladder.Delivery) error {
+			routes = append(routes, d.Exchange+" "+d.RoutingKey)
+			assert.Equal(t, 1, d.Attempt)
+			return nil
+		}
+		b.Advance(time.Minute)
+		assert.Equal(t, []string{"shop order.refunded", "shop order.refunded"}, routes)
+		assert.Empty(t, b.Failed("billing"))
+	})
+}
+
 func TestMuxFailsUnknownDestinationsInTheEnd(t *testing.T) {
 	t.Parallel()
 	run(t, func(t *testing.T, b *laddertest.Broker) {
@@ -50,6 +71,8 @@ func TestMuxFailsUnknownDestinationsInTheEnd(t *testing.T) {
 		start := time.Now()
 		publishMany(t, b, "receipt", 1)
 		b.Enqueue("mailer", amqp.Publishing{})
+		b.EnqueueFrom("mailer", "events", "", amqp.Publishing{})
+		b.EnqueueFrom("mailer", "events", "future", amqp.Publishing{Timestamp: start.Add(24 * time.Hour)})
 		b.EnqueueFrom("mailer", "events", "direct", amqp.Publishing{})
 		require.NoError(t, b.PublisherWith(ladder.PublisherConfig{Exchange: "events"}).PublishDelayed(t.Context(), "delayed", time.Second, amqp.Publishing{}))
 		b.Drain()
@@ -59,8 +82,10 @@ func TestMuxFailsUnknownDestinationsInTheEnd(t *testing.T) {
 			assert.Equal(t, `ladder: the Mux has no handler for destination "`+d.Destination+`"`, d.Failure.Reason)
 			assert.Equal(t, 1, d.Attempt)
 		}
-		assert.Equal(t, map[string]time.Duration{"mailer": 0, "direct": 0, "delayed": time.Second, "receipt": time.Hour}, failedAfter)
-		assert.Less(t, len(b.Published()), 150)
+		assert.Equal(t, map[string]time.Duration{
+			"mailer": time.Hour, "direct": time.Hour, "": time.Hour, "future": time.Hour, "delayed": time.Hour + time.Second, "receipt": time.Hour,
+		}, failedAfter)
+		assert.Less(t, len(b.Published()), 150*len(failedAfter))
 	})
 }
 
