@@ -78,6 +78,21 @@ func TestExponentialBackoffJitterSpreads(t *testing.T) {
 	assert.Greater(t, most, 1100*time.Millisecond)
 }
 
+func TestExponentialBackoffJitterSpreadsBelowMax(t *testing.T) {
+	t.Parallel()
+	const samples = 2000
+	perMinute := map[time.Duration]int{}
+	for range samples {
+		delay, _ := ladder.ExponentialBackoff{Initial: time.Hour}.Next(3, errTest)
+		require.GreaterOrEqual(t, delay, 48*time.Minute)
+		require.LessOrEqual(t, delay, time.Hour)
+		perMinute[delay.Truncate(time.Minute)]++
+	}
+	for minute, n := range perMinute {
+		assert.Less(t, n, samples/5, minute)
+	}
+}
+
 func TestFixedSteps(t *testing.T) {
 	t.Parallel()
 	steps := ladder.FixedSteps{time.Second, 0, time.Hour}
