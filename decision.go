@@ -2,6 +2,7 @@ package ladder
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/consume"
@@ -67,12 +68,43 @@ func (w *worker) decideUnavailable(d *Delivery, permit gate.Permit, err error, d
 	if counts := permit.ReportUnavailable(ensureMessageID(d), downFor, err); !counts {
 		return w.decideHeldBack(permit, err)
 	}
-	if failedBefore := d.Attempt > 1 && d.Failure != nil; failedBefore {
-		if postponement, spared := permit.Spare(d.Failure.First, d.Failure.Last); spared {
-			return w.decideSpared(d, err, postponement)
-		}
+	failedBefore := d.Attempt > 1 && d.Failure != nil
+	if !failedBefore || !sparesAttempts(w.config) {
+		return w.applyRetryPolicy(d, err, false)
+	}
+	age := time.Since(d.Failure.First)
+	sameOutage := !permit.AvailableSince(d.Failure.Last)
+	paidForQuota := downFor > 0 && time.Since(d.Failure.Last) < quotaPeriod
+	switch {
+	case paidForQuota && sameOutage:
+		return w.postpone(d, err, permit.Postponement(age))
+	case paidForQuota:
+		return w.postpone(d, err, quotaWait(age))
+	case sameOutage && age < gate.SparedPeriod:
+		return w.decideSpared(d, err, permit.Postponement(age))
 	}
 	return w.applyRetryPolicy(d, err, false)
+}
+
+// sparesAttempts reports whether an outage or a quota may give a message more calls than its policy
+// allows. Without customer keys, a number of attempts that the user has chosen is respected,
+// because each call can cost money.
+func sparesAttempts(config ConsumerConfig) bool {
+	backoff, isBackoff := asExponentialBackoff(config.Retry)
+	hasDefaultAttempts := isBackoff && backoff.MaxAttempts == 0
+	return config.Key != nil || hasDefaultAttempts
+}
+
+// A message that was told how long to wait uses at most one attempt in a quotaPeriod. Under a
+// quota, successes and refusals alternate, so another message's success is no evidence against it.
+const quotaPeriod = time.Hour
+
+// quotaWait returns the wait of a message that is refused while others succeed. The wait grows with
+// the time since the first failure, because the message may never fit into the quota, and each
+// refusal holds back the others.
+func quotaWait(age time.Duration) time.Duration {
+	longest := min(max(age, 0), quotaPeriod)
+	return longest - rand.N(longest/2+1)
 }
 
 // decideHeldBack is for a failure that does not count because the breaker is tripped. A message
@@ -84,21 +116,28 @@ func (w *worker) decideHeldBack(permit gate.Permit, err error) decision {
 	return w.withDelayOfAtLeast(v, deferral)
 }
 
-// decideSpared is for a message whose customer key has not been available since the message's last
+// decideSpared is for a message whose dependency has not been available since the message's last
 // counted failure. Under a policy with short delays, the attempt does not count. Any other policy
-// is followed, and attempts count, until the policy gives up. From then on, no attempt counts, and
-// the message waits at least for the policy's last delay.
+// is followed, and attempts count, until the policy gives up. From then on, no attempt counts.
+func (w *worker) decideSpared(d *Delivery, err error, postponement time.Duration) decision {
+	if !hasShortDelays(w.config.Retry) {
+		if byPolicy := w.applyRetryPolicy(d, err, false); !byPolicy.policyGaveUp {
+			return byPolicy
+		}
+	}
+	return w.postpone(d, err, postponement)
+}
+
+// postpone returns a retry that uses no attempt. Unless the policy has short delays, the message
+// waits at least for the policy's last delay.
 //
 // The message is postponed and not deferred, so that the journal shows it. A deferred message is
 // visible only through its key's hold, and there may be none.
-func (w *worker) decideSpared(d *Delivery, err error, postponement time.Duration) decision {
+func (w *worker) postpone(d *Delivery, err error, wait time.Duration) decision {
 	policy := w.config.Retry
-	postponed := w.withDelayOfAtLeast(w.ladder.uncountedRetry(err), postponement)
+	postponed := w.withDelayOfAtLeast(w.ladder.uncountedRetry(err), wait)
 	if hasShortDelays(policy) {
 		return postponed
-	}
-	if byPolicy := w.applyRetryPolicy(d, err, false); !byPolicy.policyGaveUp {
-		return byPolicy
 	}
 	lastDelay, retry, panicked := callPolicy(policy, d.Attempt-1, err)
 	w.logPolicyPanic(d, panicked)

@@ -35,14 +35,14 @@ type decidedAttempt struct {
 	lifetimes consume.Lifetimes
 }
 
-func newDecidedAttempt(t *testing.T, policy RetryPolicy) *decidedAttempt {
+func newDecidedAttempt(t *testing.T, config ConsumerConfig) *decidedAttempt {
 	t.Helper()
 	l, err := New(Config{Levels: 14})
 	require.NoError(t, err)
 	ctx := t.Context()
 	failedAt := time.Now().Add(-time.Minute)
 	a := &decidedAttempt{
-		worker:    newTestWorker(t, &Publisher{ladder: l}, ConsumerConfig{Retry: policy}),
+		worker:    newTestWorker(t, &Publisher{ladder: l}, config),
 		delivery:  &Delivery{Attempt: 2, FirstDue: failedAt, Failure: &Failure{First: failedAt, Last: failedAt}},
 		lifetimes: consume.Lifetimes{Running: ctx, Channel: ctx, Sending: ctx, Handling: ctx},
 	}
@@ -71,11 +71,19 @@ func (a *decidedAttempt) prepare(t *testing.T, circumstance string) {
 		a.permit = gate.Permit{}
 	case "old":
 		a.worker.config.MaxAge = time.Minute + 2*time.Second
+	case "later":
+		time.Sleep(time.Hour)
 	case "key":
 		scheduler := gate.NewScheduler[int](g, 0)
 		scheduler.Add("acme", time.Time{}, 0)
 		require.Equal(t, gate.Start, scheduler.Next(time.Second).Action)
 		_, a.permit = scheduler.Start(a.permit)
+	case "recovered":
+		for _, step := range []string{"tripped", "probe", "available"} {
+			time.Sleep(time.Second)
+			a.prepare(t, step)
+		}
+		a.permit, _ = g.Take()
 	case "available":
 		a.permit.ReportAvailable()
 	case "tripped":
@@ -138,6 +146,16 @@ func TestWhenAnAttemptCounts(t *testing.T) {
 		{"tripped probe", short, down, "retried probe", 0, 0},
 		{"tripped probe failed probe", short, down, "retried probe", 6 * s, 6 * s},
 
+		{"", nil, down, "retried", 15 * s, 30 * s},
+		{"", nil, UnavailableFor(failure, 9*s), "retried", 15 * s, 30 * s},
+		{"", ExponentialBackoff{MaxAttempts: 10}, down, "retried counted", s, 3 * s},
+		{"first", nil, down, "retried counted", 0, 2 * s},
+		{"recovered", nil, down, "retried counted", s, 3 * s},
+		{"recovered", nil, UnavailableFor(failure, 9*s), "retried", 30 * s, 70 * s},
+		{"recovered", ExponentialBackoff{Initial: time.Hour}, UnavailableFor(failure, 9*s), "retried", 48 * time.Minute, time.Hour},
+		{"recovered", short, UnavailableFor(failure, 9*s), "retried counted", 9 * s, 9 * s},
+		{"recovered later", nil, UnavailableFor(failure, 9*s), "retried counted", 9 * s, 9 * s},
+
 		{"key tripped", exhausted, down, "retried deferred", s, time.Minute},
 		{"key first", short, down, "retried counted", s, s},
 		{"key failed available", short, down, "retried counted", 5 * s, 5 * s},
@@ -152,7 +170,11 @@ func TestWhenAnAttemptCounts(t *testing.T) {
 		{"key old", exhausted, down, "retried", 2 * s, 2 * s},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			a := newDecidedAttempt(t, c.policy)
+			config := ConsumerConfig{Retry: c.policy}
+			if strings.HasPrefix(c.circumstances, "key") {
+				config.Key = func(*Delivery) string { return "acme" }
+			}
+			a := newDecidedAttempt(t, config)
 			for circumstance := range strings.FieldsSeq(c.circumstances) {
 				a.prepare(t, circumstance)
 			}
@@ -174,7 +196,7 @@ func TestProbeThatWasCutShortEndsNoOutage(t *testing.T) {
 	t.Parallel()
 	for circumstances, stillTripped := range map[string]bool{"tripped probe": false, "tripped probe interrupted": true, "tripped probe disconnected": true} {
 		synctest.Test(t, func(t *testing.T) {
-			a := newDecidedAttempt(t, nil)
+			a := newDecidedAttempt(t, ConsumerConfig{})
 			for circumstance := range strings.FieldsSeq(circumstances) {
 				a.prepare(t, circumstance)
 			}

@@ -208,40 +208,77 @@ func TestAnyOtherResultOfAProbeEndsTheHold(t *testing.T) {
 
 func TestMessageThatIsAlwaysUnavailableFails(t *testing.T) {
 	t.Parallel()
-	for _, down := range []error{ladder.Unavailable(errDown), ladder.UnavailableFor(errDown, 5*time.Second)} {
-		for _, others := range []struct {
-			n        int
-			interval time.Duration
-		}{{3600, time.Second}, {12, 10 * time.Minute}, {0, 0}} {
-			run(t, func(t *testing.T, b *laddertest.Broker) {
-				t.Helper()
-				p := consumeWith(b, ladder.ConsumerConfig{}, 0, down)
-				b.Enqueue("work", amqp.Publishing{Body: []byte("bad")}) // without an identifier
-				publishEvery(t, b, others.n, others.interval)
-				b.Drain()
-				failed := b.Failed("work")
-				require.Len(t, failed, 1)
-				assert.Equal(t, 10, failed[0].Attempt)
-				assert.Equal(t, errDown.Error(), failed[0].Failure.Reason)
-				assert.Equal(t, others.n, p.succeeded)
-				assert.Less(t, failed[0].Failure.Last.Sub(p.start), 2*time.Hour)
-			})
-		}
+	silent, withWait := ladder.Unavailable(errDown), ladder.UnavailableFor(errDown, 5*time.Second)
+	tenAttempts := ladder.ExponentialBackoff{MaxAttempts: 10}
+	for _, c := range []struct {
+		policy   ladder.RetryPolicy
+		down     error
+		others   int
+		interval time.Duration
+		within   time.Duration
+	}{
+		{nil, silent, 3600, time.Second, 2 * time.Hour},
+		{nil, silent, 12, 10 * time.Minute, 2 * time.Hour},
+		{nil, silent, 0, 0, 25 * time.Hour},
+		{nil, withWait, 1200, time.Minute, 19 * time.Hour},
+		{nil, withWait, 0, 0, 33 * time.Hour},
+		{tenAttempts, silent, 0, 0, 2 * time.Hour},
+		{tenAttempts, withWait, 3600, time.Second, 2 * time.Hour},
+		{tenAttempts, withWait, 12, 10 * time.Minute, 2 * time.Hour},
+		{tenAttempts, withWait, 0, 0, 2 * time.Hour},
+	} {
+		run(t, func(t *testing.T, b *laddertest.Broker) {
+			t.Helper()
+			p := consumeWith(b, ladder.ConsumerConfig{Retry: c.policy}, 0, c.down)
+			b.Enqueue("work", amqp.Publishing{Body: []byte("bad")}) // without an identifier
+			publishEvery(t, b, c.others, c.interval)
+			b.Drain()
+			failed := b.Failed("work")
+			require.Len(t, failed, 1)
+			assert.Equal(t, 10, failed[0].Attempt)
+			assert.Equal(t, errDown.Error(), failed[0].Failure.Reason)
+			assert.Equal(t, c.others, p.succeeded)
+			assert.Less(t, failed[0].Failure.Last.Sub(p.start), c.within, "%+v", c)
+		})
 	}
 }
 
 func TestQuietQueuesOutlastAnOutageToo(t *testing.T) {
 	t.Parallel()
+	tenAttempts := ladder.ExponentialBackoff{MaxAttempts: 10}
 	for _, c := range []struct {
+		policy   ladder.RetryPolicy
 		messages int
 		outage   time.Duration
-	}{{1, 55 * time.Minute}, {5, 24 * time.Hour}} {
+	}{
+		{nil, 1, 23 * time.Hour},
+		{&ladder.ExponentialBackoff{Initial: 100 * time.Millisecond}, 3, 3 * time.Hour},
+		{tenAttempts, 1, 55 * time.Minute},
+		{tenAttempts, 5, 24 * time.Hour},
+	} {
 		run(t, func(t *testing.T, b *laddertest.Broker) {
 			t.Helper()
-			p := consumeWith(b, ladder.ConsumerConfig{}, c.outage, ladder.Unavailable(errDown))
+			p := consumeWith(b, ladder.ConsumerConfig{Retry: c.policy}, c.outage, ladder.Unavailable(errDown))
 			publishEvery(t, b, c.messages, 10*time.Minute)
 			b.Drain()
-			assert.Equal(t, c.messages, p.succeeded)
+			assert.Equal(t, c.messages, p.succeeded, "%+v", c)
+			assert.Less(t, p.last, c.outage+time.Minute, "%+v", c)
+		})
+	}
+}
+
+// Each refusal holds back the other messages, which have the same key or none.
+func TestMessageThatExceedsAQuotaIsTriedRarely(t *testing.T) {
+	t.Parallel()
+	for _, key := range []func(*ladder.Delivery) string{nil, func(*ladder.Delivery) string { return "api" }} {
+		run(t, func(t *testing.T, b *laddertest.Broker) {
+			t.Helper()
+			p := consumeWith(b, ladder.ConsumerConfig{Key: key}, 0, ladder.UnavailableFor(errDown, time.Minute))
+			b.Enqueue("work", amqp.Publishing{Body: []byte("bad")})
+			publishEvery(t, b, 6*60*3, 20*time.Second)
+			b.Advance(6 * time.Hour)
+			assert.Empty(t, b.Failed("work"))
+			assert.Less(t, len(p.calls)-p.succeeded, 40)
 		})
 	}
 }

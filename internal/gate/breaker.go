@@ -19,8 +19,9 @@ const (
 	// messages are probably bad. On an idle queue, a bad message looks just like an outage, and
 	// would otherwise be retried forever.
 	freeAttemptsPeriod = time.Hour
-	// keyFreeAttemptsPeriod is longer, because it is normal for a key to have only a few messages.
-	keyFreeAttemptsPeriod = 24 * time.Hour
+	// SparedPeriod is how long an outage uses no further attempt of a message if
+	// Config.SparesAttempts is set. It then replaces freeAttemptsPeriod.
+	SparedPeriod = 24 * time.Hour
 )
 
 // A breaker is a circuit breaker. A failure is a handler's report that its dependency is

@@ -81,7 +81,7 @@ func (e *events) Pop() any {
 
 func newKeyedGate(concurrency int) *Gate {
 	return New(Config{
-		Concurrency: concurrency, Unit: time.Second, Horizon: time.Hour,
+		Concurrency: concurrency, Unit: time.Second, Horizon: time.Hour, SparesAttempts: true,
 		OnTrip: func(Hold) {}, OnExtend: func(Hold) {}, OnReset: func(Hold, time.Duration, string) {},
 	})
 }

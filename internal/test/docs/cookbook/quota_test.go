@@ -113,13 +113,19 @@ func TestUnlimitedAttemptsOutlastEachQuota(t *testing.T) {
 	}
 }
 
-// A few messages that keep failing for an hour count as bad ones, unless the API has named a wait.
-func TestOnlyUnlimitedAttemptsKeepTheLastMessagesOfASilentQuota(t *testing.T) {
+func TestQuotaFailsNoMessage(t *testing.T) {
 	t.Parallel()
-	daily := func() api { return withQuota(100, 24*time.Hour, silent429) }
-	assert.Equal(t, 3, postAll(t, 103, ladder.ConsumerConfig{}, daily()).failed)
+	assert.Equal(t, 500, postAll(t, 500, ladder.ConsumerConfig{}, withQuota(1, time.Second, silent429)).accepted)
+	assert.Equal(t, 103, postAll(t, 103, ladder.ConsumerConfig{}, withQuota(100, 24*time.Hour, silent429)).accepted)
+}
 
-	patient := postAll(t, 103, patientConfig(), daily())
+// A few messages that keep failing for a day count as bad ones, unless the API has named a wait.
+func TestOnlyUnlimitedAttemptsKeepTheLastMessagesOfALongSilentQuota(t *testing.T) {
+	t.Parallel()
+	long := func() api { return withQuota(100, 3*24*time.Hour, silent429) }
+	assert.Equal(t, 3, postAll(t, 103, ladder.ConsumerConfig{}, long()).failed)
+
+	patient := postAll(t, 103, patientConfig(), long())
 	assert.Equal(t, 103, patient.accepted)
 	assert.Zero(t, patient.failed)
 }
