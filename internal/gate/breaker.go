@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -12,6 +13,8 @@ const (
 	// after each failed probe, within these limits.
 	minProbeInterval = time.Second
 	maxProbeInterval = 30 * time.Second
+	// After probePatience, the next probe may start although the last one is still running.
+	probePatience = time.Minute
 	// maxRetryAfter keeps a dependency's wrong Retry-After from stopping a queue for long.
 	maxRetryAfter = time.Hour
 	// A failed probe normally does not count towards its message's attempt limit. Failed probes do
@@ -32,13 +35,16 @@ type breaker struct {
 	failedIDs   []string // the distinct IDs of the failed messages, up to tripThreshold
 	resetReason string
 
-	trippedAt      time.Time // zero while the breaker is not tripped
-	cause          error     // the failure that tripped the breaker
-	lastErr        error     // the failure that set nextProbeAt
-	probeInterval  time.Duration
-	nextProbeAt    time.Time
-	spaced         bool   // the rate limit needs a longer gap than probeInterval; see spaceProbes
-	runningProbeID uint64 // 0 if no probe is running
+	trippedAt     time.Time // zero while the breaker is not tripped
+	cause         error     // the failure that tripped the breaker
+	lastErr       error     // the failure that set nextProbeAt
+	probeInterval time.Duration
+	nextProbeAt   time.Time
+	spaced        bool // the rate limit needs a longer gap than probeInterval; see spaceProbes
+
+	firstProbeID   uint64    // of this trip, or 0
+	runningProbeID uint64    // the latest probe, or 0 if that has ended
+	probeStartedAt time.Time // of the latest probe
 
 	lastProbed [2]string // the message IDs of the last two failed probes
 	downUntil  time.Time // the end of the outage, according to the dependency's Retry-After
@@ -46,14 +52,33 @@ type breaker struct {
 
 func (b *breaker) tripped() bool { return !b.trippedAt.IsZero() }
 
-func (b *breaker) waitTime(now time.Time) time.Duration {
-	switch {
-	case !b.tripped():
-		return 0
-	case b.runningProbeID != 0:
-		return UnknownWait
+func (b *breaker) probing() bool { return b.runningProbeID != 0 }
+
+func (b *breaker) startProbe(id uint64, now time.Time) {
+	b.firstProbeID = cmp.Or(b.firstProbeID, id)
+	b.runningProbeID = id
+	b.probeStartedAt = now
+}
+
+// endProbe ends the wait for a probe, unless a later probe has started.
+func (b *breaker) endProbe(id uint64) {
+	if id == b.runningProbeID {
+		b.runningProbeID = 0
 	}
-	return max(b.nextProbeAt.Sub(now), 0)
+}
+
+// isProbe reports whether a probe has started since the breaker last tripped.
+func (b *breaker) isProbe(id uint64) bool { return b.firstProbeID != 0 && id >= b.firstProbeID }
+
+func (b *breaker) waitTime(now time.Time) time.Duration {
+	if !b.tripped() {
+		return 0
+	}
+	wait := max(b.nextProbeAt.Sub(now), 0)
+	if b.probing() {
+		return max(wait, probePatience-now.Sub(b.probeStartedAt))
+	}
+	return wait
 }
 
 // recordFailure records that the message with this id has failed, and reports whether the failure
@@ -74,7 +99,6 @@ func (b *breaker) recordFailure(now time.Time, probe bool, id string, wait, free
 	}
 	switch {
 	case probe:
-		b.runningProbeID = 0
 		b.probeInterval = min(2*b.probeInterval, maxProbeInterval)
 		b.lastProbed = [2]string{b.lastProbed[1], id}
 		wait = max(wait, b.probeInterval)

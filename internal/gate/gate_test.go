@@ -82,17 +82,88 @@ func TestOneProbeAtATime(t *testing.T) {
 		take(t, g).ReportUnavailable("a", time.Second, errDown)
 		time.Sleep(time.Second)
 		lost := take(t, g)
-		time.Sleep(time.Hour)
+		time.Sleep(59 * time.Second)
 		_, state := g.Take()
-		require.Equal(t, UnknownWait, state.Wait)
+		require.Equal(t, time.Second, state.Wait)
 		lost.Abandon()
 		<-state.Changed
 		probe := take(t, g)
 		lost.Abandon()
-		lost.ReportAvailable()
-		assert.Equal(t, UnknownWait, g.State().Wait, "only the current probe decides")
+		assert.Equal(t, time.Minute, g.State().Wait, "the gate waits for the current probe")
 		probe.ReportAvailable()
-		assert.Equal(t, []string{"began", "ended after 1h0m1s"}, events)
+		assert.Equal(t, []string{"began", "ended after 1m0s"}, events)
+	})
+}
+
+// withTwoProbes runs a test in which a second probe has started, because the first one hangs.
+func withTwoProbes(t *testing.T, test func(g *Gate, first, second Permit)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		g := newGate(0, new([]string))
+		defer g.Stop()
+		take(t, g).ReportUnavailable("a", time.Second, errDown)
+		time.Sleep(time.Second)
+		first := take(t, g)
+		time.Sleep(time.Hour)
+		require.True(t, g.State().Tripped, "a breaker with a running probe is not idle")
+		test(g, first, take(t, g))
+	})
+}
+
+func TestResultOfAHangingProbeCounts(t *testing.T) {
+	t.Parallel()
+	withTwoProbes(t, func(g *Gate, first, _ Permit) {
+		first.ReportAvailable()
+		assert.False(t, g.State().Tripped)
+	})
+	withTwoProbes(t, func(g *Gate, first, second Permit) {
+		assert.True(t, first.ReportUnavailable("a", 0, errDown), "the same message has failed for an hour")
+		assert.Equal(t, time.Minute, g.State().Wait, "the gate still waits for the second probe")
+		second.Abandon()
+		assert.Equal(t, 2*time.Second, g.State().Wait)
+	})
+}
+
+func TestProbeThatOutlastsItsOutageIsOutdated(t *testing.T) {
+	t.Parallel()
+	withTwoProbes(t, func(g *Gate, first, second Permit) {
+		second.ReportAvailable()
+		assert.False(t, first.ReportUnavailable("a", time.Minute, errDown))
+		assert.False(t, g.State().Tripped)
+	})
+	withTwoProbes(t, func(g *Gate, first, second Permit) {
+		second.ReportAvailable()
+		next, _ := g.Take()
+		next.ReportUnavailable("b", time.Minute, errDown)
+		first.ReportAvailable()
+		assert.True(t, g.State().Tripped, "a new outage has begun")
+	})
+}
+
+func TestHangingProbesOfAKeyLeaveAHandlerForOtherProbes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := New(Config{Concurrency: 10, OnTrip: func(Hold) {}, OnReset: func(Hold, time.Duration, string) {}})
+		defer g.Stop()
+		start := func(key string) Permit {
+			s := NewScheduler[int](g, 1)
+			s.Add(key, time.Time{}, 0)
+			_, permit := s.Start(take(t, g))
+			return permit
+		}
+		for _, key := range []string{"hangs", "other"} {
+			permit := start(key)
+			permit.ReportUnavailable("a", time.Second, errDown)
+			permit.Release()
+		}
+		for range 4 {
+			time.Sleep(time.Minute)
+			require.True(t, start("hangs").Granted())
+			require.False(t, start("hangs").Granted())
+		}
+		time.Sleep(time.Minute)
+		assert.False(t, start("hangs").Granted())
+		assert.True(t, start("other").Granted())
 	})
 }
 

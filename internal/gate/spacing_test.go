@@ -145,14 +145,6 @@ func TestProbesAreSpacedOnlyAfterAnotherKeyHasSucceeded(t *testing.T) {
 			older.ReportAvailable()
 			older.Release()
 		}},
-		"an abandoned probe": {events: func(s *spacingTest) {
-			s.trip("down")
-			time.Sleep(time.Second)
-			abandoned := s.start("down")
-			abandoned.Abandon()
-			abandoned.ReportAvailable()
-			abandoned.Release()
-		}},
 		"a call without a key": {events: func(s *spacingTest) {
 			s.trip("down")
 			time.Sleep(time.Second)

@@ -12,6 +12,9 @@ import (
 
 const firstProbeInterval, lastProbeInterval = time.Second, 30 * time.Second
 
+// After probePatience, a further probe may start.
+const probePatience = time.Minute
+
 type consumerKey struct {
 	consumer *client
 	key      string
@@ -83,7 +86,7 @@ func (c *checker) keyCallStarted(consumer *client, d *deliveryState) {
 }
 
 func (c *checker) probeStarted(consumer *client, k *keyState, d *deliveryState) {
-	if k.probe != nil {
+	if k.probe != nil && time.Since(k.probe.call.started) < probePatience {
 		c.history.failf("%v reached a handler while %v probed its key", d, k.probe)
 	}
 	k.probe = d

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 
 	"github.com/rabbitladder/ladder"
@@ -32,4 +33,39 @@ func TestReplicasOfAQuietQueueFailNoMessageInAnOutage(t *testing.T) {
 		time.Sleep(outage + 2*time.Minute)
 		assert.EqualValues(s.t, 2, handledAttempt.Load())
 	})
+}
+
+func TestHangingProbeIsNotTheLast(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(*ladder.ConsumerConfig){
+		"default":       func(*ladder.ConsumerConfig) {},
+		"key":           func(c *ladder.ConsumerConfig) { c.Key = func(*ladder.Delivery) string { return "" } },
+		"single active": func(c *ladder.ConsumerConfig) { c.QueueArguments = singleActiveQueue() },
+	} {
+		withWorkSite(t, ladder.Config{}, func(s workSite) {
+			change(&s.config)
+			var calls, handled atomic.Int64
+			s.run(func(ctx context.Context, d *ladder.Delivery) error {
+				switch calls.Add(1) {
+				case 1:
+					return ladder.UnavailableFor(errHandler, time.Second)
+				case 2:
+					return untilInterrupted(ctx, d)
+				}
+				handled.Add(1)
+				return nil
+			})
+			s.send(1)
+			time.Sleep(10 * time.Second)
+			s.send(20)
+			time.Sleep(40 * time.Second)
+			assert.Zero(s.t, handled.Load(), name)
+			time.Sleep(3 * time.Minute)
+			assert.EqualValues(s.t, 20, handled.Load(), name)
+		})
+	}
+}
+
+func singleActiveQueue() amqp.Table {
+	return amqp.Table{"x-queue-type": "quorum", "x-single-active-consumer": true}
 }
