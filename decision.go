@@ -66,7 +66,7 @@ func (w *worker) decide(lifetimes consume.Lifetimes, d *Delivery, permit gate.Pe
 // the outage is to blame.
 func (w *worker) decideUnavailable(d *Delivery, permit gate.Permit, err error, downFor time.Duration) decision {
 	if counts := permit.ReportUnavailable(ensureMessageID(d), downFor, err); !counts {
-		return w.decideHeldBack(permit, err)
+		return w.decideHeldBack(d, permit, err)
 	}
 	failedBefore := d.Attempt > 1 && d.Failure != nil
 	if !failedBefore || !sparesAttempts(w.config) {
@@ -109,11 +109,11 @@ func quotaWait(age time.Duration) time.Duration {
 
 // decideHeldBack is for a failure that does not count because the breaker is tripped. A message
 // with a customer key is deferred, and any other goes to the end of its queue.
-func (w *worker) decideHeldBack(permit gate.Permit, err error) decision {
+func (w *worker) decideHeldBack(d *Delivery, permit gate.Permit, err error) decision {
 	deferral, hasKey := permit.Defer()
 	v := w.ladder.uncountedRetry(err)
 	v.deferred = hasKey
-	return w.withDelayOfAtLeast(v, deferral)
+	return w.withDelayOfAtLeast(v, w.withinHalfOfAge(d, deferral))
 }
 
 // decideSpared is for a message whose dependency has not been available since the message's last
@@ -135,7 +135,7 @@ func (w *worker) decideSpared(d *Delivery, err error, postponement time.Duration
 // visible only through its key's hold, and there may be none.
 func (w *worker) postpone(d *Delivery, err error, wait time.Duration) decision {
 	policy := w.config.Retry
-	postponed := w.withDelayOfAtLeast(w.ladder.uncountedRetry(err), wait)
+	postponed := w.withDelayOfAtLeast(w.ladder.uncountedRetry(err), w.withinHalfOfAge(d, wait))
 	if hasShortDelays(policy) {
 		return postponed
 	}
@@ -175,6 +175,15 @@ func (w *worker) withinMaxAge(v decision, d *Delivery, endedAt time.Time) decisi
 		v.slack = 0
 	}
 	return v
+}
+
+// withinHalfOfAge limits a wait that neither the handler nor the policy has asked for to half of
+// the time until the message is too old. A message that returns at its deadline can only fail.
+func (w *worker) withinHalfOfAge(d *Delivery, wait time.Duration) time.Duration {
+	if deadline := w.ageDeadline(d); !deadline.IsZero() {
+		return min(wait, time.Until(deadline)/2)
+	}
+	return wait
 }
 
 // applyRetryPolicy applies the consumer's policy to a message, and logs if the policy panics.

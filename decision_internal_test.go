@@ -168,6 +168,8 @@ func TestWhenAnAttemptCounts(t *testing.T) {
 		{"key", exhausted, down, "retried", time.Hour, time.Hour},
 		{"key", NoRetry{}, down, "retried", 30 * s, 60 * s},
 		{"key old", exhausted, down, "retried", 2 * s, 2 * s},
+		{"key old", short, down, "retried", s, s},
+		{"key tripped old", short, down, "retried deferred", s, s},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			config := ConsumerConfig{Retry: c.policy}

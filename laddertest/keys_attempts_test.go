@@ -147,3 +147,24 @@ func TestOutageOfAKeyOutlastsShortRetryDelays(t *testing.T) {
 		})
 	}
 }
+
+// The messages of newKey are postponed, and those of keyInBody are deferred.
+func TestMessagesReturnBeforeTheyAreTooOld(t *testing.T) {
+	t.Parallel()
+	const outage, maxAge = 30 * time.Minute, 2 * time.Minute
+	for _, key := range []func(*ladder.Delivery) string{keyInBody, newKey} {
+		run(t, func(t *testing.T, b *laddertest.Broker) {
+			w := newWebhooks(b, ladder.ConsumerConfig{Key: key, MaxAge: maxAge}, outage)
+			for time.Since(w.start) < outage {
+				b.Enqueue("work", amqp.Publishing{Body: []byte("ann"), Timestamp: time.Now()})
+				b.Advance(5 * time.Second)
+			}
+			b.Drain()
+			require.NotEmpty(t, b.Failed("work"))
+			for _, d := range b.Failed("work") {
+				deadline := d.FirstDue.Add(maxAge).Sub(w.start)
+				assert.Less(t, deadline, outage+35*time.Second, "the next probe has ended the hold by then")
+			}
+		})
+	}
+}

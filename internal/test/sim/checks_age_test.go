@@ -40,9 +40,6 @@ func (c *checker) checkTooOld(d *deliveryState) {
 	case age < s.maxAge-timingTolerance:
 		c.history.failf("%s failed as too old only %v after its delay with slack had ended", name, age)
 	case m.wasCalled, s.has(outage, throttling, pause), s.mayWaitForKeyEvent(d.key):
-	case isDeferred(d.message) && s.overloaded:
-		// A known fault: the gate plans time for deferred messages that will return too old. So
-		// the last messages of an overload can wait until MaxAge, although the handlers are free.
 	case c.workSince(m.firstArrived) < age/4:
 		c.history.failf("%s became too old, although the handlers were mostly idle", name)
 	}

@@ -54,8 +54,7 @@ type scenario struct {
 	batchSize  int // 1 means PublishDelayed
 	publishGap time.Duration
 	maxDelay   time.Duration
-	backlog    int  // the first messages, which are published without a gap
-	overloaded bool // messages keep coming faster than the handlers can take them
+	backlog    int // the first messages, which are published without a gap
 
 	messages []plannedMessage
 	events   []event

@@ -59,7 +59,6 @@ func (s *scenario) addOverload(r *rand.Rand) {
 	s.concurrency = pick(r, 2, 3)
 	s.prefetch = pick(r, 1, 2) * s.concurrency
 	s.handlerTime = 8 * time.Second
-	s.overloaded = true
 	s.failingHandlers = oneIn(r, 3)
 	s.publishGap = s.handlerTime / time.Duration(s.replicas*s.concurrency) * 2 / 3
 	s.maxDelay = pick(r, 0, 2*time.Minute)
