@@ -32,7 +32,7 @@ func TestWhichBacklogsAreAtRisk(t *testing.T) {
 		"rejects when full":          {arguments: management.Definition{"x-max-length": 5.0, "x-overflow": "reject-publish"}, held: true},
 		"expires":                    {arguments: management.Definition{"x-expires": 1e4}, held: true, findings: 1},
 		"expires, but is subscribed": {arguments: management.Definition{"x-expires": 1e4}, consumers: 1, held: true},
-		"expires after a day":        {arguments: management.Definition{"x-expires": 864e5}, held: true},
+		"expires after a minute":     {arguments: management.Definition{"x-expires": 6e4}, held: true},
 		"no consumer":                {arguments: ttl, messages: 1, notes: 1},
 		"empty":                      {arguments: ttl},
 		"busy":                       {arguments: ttl, messages: 1, consumers: 1},

@@ -69,3 +69,47 @@ func TestHangingProbeIsNotTheLast(t *testing.T) {
 func singleActiveQueue() amqp.Table {
 	return amqp.Table{"x-queue-type": "quorum", "x-single-active-consumer": true}
 }
+
+// A policy can delete a quorum queue that has had no consumer for some time.
+func TestWaitingConsumerKeepsItsQueueInUse(t *testing.T) {
+	t.Parallel()
+	hourly := ladder.Rate{Messages: 1, Per: time.Hour}
+	for name, c := range map[string]struct {
+		rate      ladder.Rate
+		arguments amqp.Table
+		result    error
+		visits    int
+	}{
+		"hold":                {result: ladder.UnavailableFor(errHandler, time.Hour), visits: 10},
+		"rate":                {rate: hourly, visits: 10},
+		"single active, rate": {rate: hourly, arguments: singleActiveQueue()},
+	} {
+		withWorkSite(t, ladder.Config{}, func(s workSite) {
+			s.config.RateLimit, s.config.QueueArguments = c.rate, c.arguments
+			var calls atomic.Int64
+			s.run(func(context.Context, *ladder.Delivery) error {
+				calls.Add(1)
+				return c.result
+			})
+			s.send(1)
+			time.Sleep(time.Second)
+			s.send(3)
+			time.Sleep(10 * time.Second)
+			began := time.Now()
+			time.Sleep(5 * time.Minute)
+			visits := 0
+			s.broker.update(func() {
+				for _, d := range s.checker.deliveries {
+					assert.Zero(s.t, d.deliveryCount, name)
+					if d.sent.After(began) {
+						visits++
+					}
+				}
+			})
+			assert.Equal(s.t, c.visits, visits, name)
+			assert.EqualValues(s.t, 1, calls.Load(), name)
+			_, unacked := s.count()
+			assert.Zero(s.t, unacked, name)
+		})
+	}
+}

@@ -38,9 +38,10 @@ func TestInspectNamesLimitsDuringAHold(t *testing.T) {
 		return slices.Equal(headlines(report), []string{"warning backlog-at-risk queue held"}) &&
 			len(report.Notes) == 1 && strings.Contains(report.Notes[0], `"unstarted"`)
 	})
-	for _, want := range []string{"expire after 30m0s", "max-length 50", "max-length-bytes 9000", "(expires)", "ConsumerConfig.Key"} {
+	for _, want := range []string{"expire after 30m0s", "max-length 50", "max-length-bytes 9000", "ConsumerConfig.Key"} {
 		assert.Contains(t, report.Findings[0].Problem+report.Findings[0].Remedy, want)
 		assert.Contains(t, report.Notes[0], want)
 	}
+	assert.NotContains(t, report.Findings[0].Problem, "(expires)", "the consumer subscribes often enough")
 	require.NoError(t, s.operator.Verify(testwait.Context(t), ops.Warning), "an outage must not block a deployment")
 }
