@@ -125,7 +125,7 @@ const (
 var oddHeaders = []string{
 	"own", "x-own", "x-death", "x-death", "CC", "BCC", "x-delivery-count", "x-amqp-1.0-properties",
 	"x-stream-filter-value", "eta", nsbDelay, nsbTimeSent, nsbRetriedAt,
-	HeaderNotBefore, HeaderAttempt, HeaderDestination, HeaderFirstDue, HeaderExpires,
+	HeaderNotBefore, HeaderAttempt, HeaderDestination, HeaderFirstDue, HeaderExpires, headerExpiryApplies,
 	HeaderFailureReason, HeaderFailureQueue, HeaderFailureKey, HeaderFailureFirst, HeaderFailureLast,
 	headerFailed, headerUntried, wire.HeaderDeferred, wire.HeaderHandledIn, wire.HeaderOrigin, originalsHeader,
 }

@@ -82,7 +82,7 @@ func TestHandlersSeeFirstDueAndExpiresAtEveryAttempt(t *testing.T) {
 		"future timestamp in ms":   {amqp.Publishing{Timestamp: time.Unix(now.Add(time.Hour).UnixMilli(), 0)}, now, time.Time{}},
 		"timestamp of 0":           {amqp.Publishing{Timestamp: time.Unix(0, 0)}, now, time.Time{}},
 		"expiration":               {amqp.Publishing{Expiration: "60000"}, now, now.Add(time.Minute)},
-		"timestamp and expiration": {amqp.Publishing{Timestamp: start, Expiration: "7200000"}, start, now.Add(time.Hour)},
+		"timestamp and expiration": {amqp.Publishing{Timestamp: start, Expiration: "7200000"}, start, now.Add(2 * time.Hour)},
 		"impossible expiration":    {amqp.Publishing{Expiration: "99999999999999999"}, now, time.Time{}},
 		"forged":                   {amqp.Publishing{Headers: amqp.Table{ladder.HeaderFirstDue: int64(1), ladder.HeaderExpires: int64(1)}}, now, time.Time{}},
 	} {
@@ -91,7 +91,7 @@ func TestHandlersSeeFirstDueAndExpiresAtEveryAttempt(t *testing.T) {
 			time.Sleep(time.Hour)
 			calls := 0
 			b.Consume(ladder.ConsumerConfig{
-				Queue: "work", Retry: ladder.FixedSteps{time.Hour, time.Hour}, Connection: &ladder.Connection{Logger: slog.New(slog.DiscardHandler)},
+				Queue: "work", Retry: ladder.FixedSteps{time.Second, time.Second}, Connection: &ladder.Connection{Logger: slog.New(slog.DiscardHandler)},
 			}, func(_ context.Context, d *ladder.Delivery) error {
 				calls++
 				assert.Equal(t, c.firstDue, d.FirstDue.UTC(), name)
@@ -100,7 +100,7 @@ func TestHandlersSeeFirstDueAndExpiresAtEveryAttempt(t *testing.T) {
 			})
 			b.EnqueueFrom("work", "shop", "order", c.msg)
 			b.Drain()
-			assert.Equal(t, 3, calls, "without MaxAge, nothing is too old")
+			assert.Equal(t, 3, calls, "without MaxAge, an old Timestamp makes nothing too old")
 		})
 	}
 }
@@ -122,6 +122,66 @@ func TestMaxAgeRespectsAnExpiration(t *testing.T) {
 		b.Advance(0)
 		assert.Len(t, p.calls, 3, "the broker has delivered it, so its Timestamp is not when it was sent")
 	})
+}
+
+func TestRetryEndsWithItsExpiration(t *testing.T) {
+	t.Parallel()
+	for _, eventAge := range []time.Duration{0, 59 * time.Second, time.Hour} {
+		run(t, func(t *testing.T, b *laddertest.Broker) {
+			t.Helper()
+			p := consumeWith(b, ladder.ConsumerConfig{Retry: ladder.FixedSteps{30 * time.Second, 20 * time.Second, time.Hour}}, 100*time.Hour, errDown)
+			b.Enqueue("work", amqp.Publishing{Expiration: "60000", Timestamp: p.start.Add(-eventAge)})
+			b.Drain()
+			assert.Equal(t, seconds(0, 30, 50), p.calls)
+			failed := b.Failed("work")
+			require.Len(t, failed, 1)
+			assert.Equal(t, "ladder: message is too old: its publisher's Expiration ended at 2000-01-01T00:01:00Z; the last error: "+errDown.Error(),
+				failed[0].Failure.Reason)
+			assert.Equal(t, time.Minute, failed[0].Failure.Last.Sub(p.start))
+		})
+	}
+}
+
+// Such a stored expiry can count from the Timestamp of an old event.
+func TestExpiryThatIsNotKnownToApplyNeedsAMaxAge(t *testing.T) {
+	t.Parallel()
+	for maxAge, calls := range map[time.Duration]int{0: 3, time.Hour: 0} {
+		run(t, func(t *testing.T, b *laddertest.Broker) {
+			t.Helper()
+			p := consumeWith(b, ladder.ConsumerConfig{MaxAge: maxAge, Retry: ladder.FixedSteps{time.Second, time.Second}}, 100*time.Hour, errDown)
+			expires := p.start.Add(-time.Minute)
+			b.Enqueue("work", amqp.Publishing{Headers: amqp.Table{ladder.HeaderDestination: "work", ladder.HeaderExpires: expires.UnixMilli()}})
+			b.Drain()
+			assert.Len(t, p.calls, calls)
+			require.Len(t, b.Failed("work"), 1)
+			assert.WithinDuration(t, expires, b.Failed("work")[0].Expires, 0, "retries keep it for the replicas that have a MaxAge")
+		})
+	}
+}
+
+func TestConsumerOfAFailedQueueGetsExpiredMessages(t *testing.T) {
+	t.Parallel()
+	for _, maxAge := range []time.Duration{0, time.Hour} {
+		run(t, func(t *testing.T, b *laddertest.Broker) {
+			t.Helper()
+			p := consumeWith(b, ladder.ConsumerConfig{Retry: ladder.FixedSteps{time.Hour}}, 100*time.Hour, errDown)
+			var calls []time.Duration
+			b.Consume(ladder.ConsumerConfig{
+				Queue: "work.failed", MaxAge: maxAge, Retry: ladder.FixedSteps{time.Minute, time.Minute, time.Minute},
+				Connection: &ladder.Connection{Logger: slog.New(slog.DiscardHandler)},
+			}, func(_ context.Context, d *ladder.Delivery) error {
+				calls = append(calls, time.Since(p.start))
+				assert.Equal(t, time.Minute, d.Expires.Sub(p.start))
+				if len(calls) < 3 {
+					return errDown
+				}
+				return nil
+			})
+			b.Enqueue("work", amqp.Publishing{Expiration: "60000"})
+			b.Drain()
+			assert.Equal(t, seconds(60, 120, 180), calls)
+		})
+	}
 }
 
 func TestForwardedMessageAgesFromItsDueTime(t *testing.T) {

@@ -271,14 +271,16 @@ func TestDeferredMessagesBecomeTooOld(t *testing.T) {
 	}
 }
 
-func TestDeferredMessageOutlivesItsExpirationWithoutMaxAge(t *testing.T) {
+func TestDeferredMessageEndsWithItsExpiration(t *testing.T) {
 	t.Parallel()
 	run(t, func(t *testing.T, b *laddertest.Broker) {
 		w := newWebhooks(b, ladder.ConsumerConfig{}, time.Minute)
 		w.send("ann", 5)
 		b.Enqueue("work", amqp.Publishing{Body: []byte("ann"), Expiration: "1000"})
 		b.Drain()
-		assert.Len(t, w.handled["ann"], 6)
+		assert.Len(t, w.handled["ann"], 5)
+		require.Len(t, b.Failed("work"), 1)
+		assert.Contains(t, b.Failed("work")[0].Failure.Reason, "its publisher's Expiration ended")
 	})
 }
 

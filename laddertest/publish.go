@@ -180,8 +180,8 @@ func (b *Broker) accept(exchange, key string, msg amqp.Publishing, consumerQueue
 // Enqueue puts a message into a queue, as if a plain AMQP client had published it to the default
 // exchange. Enqueue adds no MessageId and no headers, and Delivery.Destination is the queue's name.
 // [Broker.Published] does not list the message. Priority, CC and BCC have no effect, and Expiration
-// only sets Delivery.Expires. As with amqp091-go, an int in the headers arrives as an int32, and
-// loses its upper bits. A [ladder.Publisher] sends an int as an int64.
+// only limits the retries (see Delivery.Expires). As with amqp091-go, an int in the headers arrives
+// as an int32, and loses its upper bits. A [ladder.Publisher] sends an int as an int64.
 //
 // The queue must have been declared by [Broker.Consume] or [Broker.Bind]. A missing queue fails the
 // test, and so do headers and properties that AMQP cannot carry.
