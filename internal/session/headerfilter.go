@@ -23,14 +23,14 @@ import (
 // socket. If amqp091-go cannot read a message's headers, it closes the connection, and the broker
 // later delivers the same message again. To break that loop, the filter removes the unreadable
 // headers from content header frames. All other incoming bytes pass unchanged. Outgoing bytes go
-// through a closedChannelFilter.
+// through a writeFilter.
 type headerFilter struct {
 	net.Conn
 	// frameSize is the negotiated frame_max. During the handshake it is 0, and nothing is filtered.
 	frameSize     atomic.Int64
 	lastContentAt atomic.Int64 // when bytes of a message were last read, in nanoseconds since 1970
 
-	out *closedChannelFilter
+	out *writeFilter
 
 	in          *bufio.Reader
 	isContent   bool         // the current frame is part of a message
@@ -49,7 +49,7 @@ const (
 )
 
 func newHeaderFilter(conn net.Conn) *headerFilter {
-	return &headerFilter{Conn: conn, in: bufio.NewReader(conn), out: newClosedChannelFilter(conn)}
+	return &headerFilter{Conn: conn, in: bufio.NewReader(conn), out: newWriteFilter(conn)}
 }
 
 func (hf *headerFilter) Write(b []byte) (int, error) { return hf.out.Write(b) }

@@ -5,12 +5,12 @@ import (
 	"io"
 )
 
-// A closedChannelFilter receives the bytes that amqp091-go writes, before TLS encrypts them. It
+// A writeFilter receives the bytes that amqp091-go writes, before TLS encrypts them. It
 // drops frames for a channel that the broker has closed.
 //
 // amqp091-go sends channel.close-ok before it marks the channel as closed. A call that does not
 // wait for an answer can send a frame in between, and RabbitMQ then closes the whole connection.
-type closedChannelFilter struct {
+type writeFilter struct {
 	to io.Writer
 
 	closed    map[uint16]bool // channels for which close-ok was sent, until they are reopened
@@ -28,12 +28,12 @@ const (
 	channelCloseOk = 20<<16 | 41
 )
 
-func newClosedChannelFilter(to io.Writer) *closedChannelFilter {
-	return &closedChannelFilter{to: to, closed: map[uint16]bool{}, remaining: protocolHeaderSize}
+func newWriteFilter(to io.Writer) *writeFilter {
+	return &writeFilter{to: to, closed: map[uint16]bool{}, remaining: protocolHeaderSize}
 }
 
 // Write must not be called concurrently.
-func (f *closedChannelFilter) Write(b []byte) (int, error) {
+func (f *writeFilter) Write(b []byte) (int, error) {
 	written := len(b)
 	if len(f.partial) > 0 {
 		b = append(f.partial, b...)
@@ -63,7 +63,7 @@ func (f *closedChannelFilter) Write(b []byte) (int, error) {
 	return written, nil
 }
 
-func (f *closedChannelFilter) forward(b []byte) (err error) {
+func (f *writeFilter) forward(b []byte) (err error) {
 	if len(b) > 0 {
 		_, err = f.to.Write(b)
 	}
@@ -72,7 +72,7 @@ func (f *closedChannelFilter) forward(b []byte) (err error) {
 
 // startFrame decides whether to drop the frame at the start of b. It returns false if b is too
 // short to decide.
-func (f *closedChannelFilter) startFrame(b []byte) bool {
+func (f *writeFilter) startFrame(b []byte) bool {
 	if len(b) < frameHeaderSize {
 		return false
 	}
