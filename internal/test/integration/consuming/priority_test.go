@@ -2,6 +2,7 @@ package consuming_test
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -71,4 +72,17 @@ func TestBadMessagesWithAPriorityAreNotEveryProbe(t *testing.T) {
 			fixture.Receive(t, handled)
 		})
 	}
+}
+
+func TestRefusalOfMaxPriorityNamesTheQueueType(t *testing.T) {
+	t.Parallel()
+	c, err := ladder.NewConsumer(fixture.Small(t), ladder.ConsumerConfig{
+		Connection: fixture.Patient(brokertest.VHost(t)), Queue: "work", QueueArguments: map[string]any{"x-max-priority": 10},
+	})
+	require.NoError(t, err)
+	err = c.Run(testwait.Context(t), func(context.Context, *ladder.Delivery) error { return nil })
+	require.ErrorContains(t, err, `set x-queue-type to "classic"`)
+	refused, ok := errors.AsType[*amqp.Error](err)
+	require.True(t, ok)
+	assert.Equal(t, amqp.PreconditionFailed, refused.Code)
 }
