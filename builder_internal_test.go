@@ -239,6 +239,11 @@ func TestPriorityNeverMakesAMessageLate(t *testing.T) {
 		_, err = move(t, p, wire.Republished{Delivery: &amqp.Delivery{Priority: 5}, Destination: "work"})
 		require.NoError(t, err)
 		assert.Equal(t, c.allowed, sender.last().Publishing.Priority == 5, "%v: a received message is repaired", c)
+
+		failed := &amqp.Delivery{Priority: 5}
+		_, err = move(t, p, wire.Republished{Delivery: failed, Received: failed, Target: wire.ToQueue, Queue: "jobs"})
+		require.NoError(t, err)
+		assert.EqualValues(t, 5, sender.last().Publishing.Priority, "%v: a replay passes no level", c)
 	}
 }
 
