@@ -58,6 +58,9 @@ func (out *outgoing) checkFrame(added int) error {
 	if len(out.original.keys) > 0 {
 		added += table.Size(amqp.Table{"BCC": wire.Array(out.original.keys)})
 	}
+	if out.ZeroPriority {
+		added++
+	}
 	if out.frameSize > 0 && out.headerSize+added > out.frameSize {
 		return fmt.Errorf("%w: its headers have %d bytes; with the headers added on the way they do not fit into a frame of %d",
 			ErrInvalidMessage, out.headerSize, out.frameSize)

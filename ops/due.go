@@ -11,6 +11,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
@@ -42,9 +43,10 @@ func (r *rescheduler) parse(raw *amqp.Delivery, level int) (*waitingMessage, err
 	earlierMark, _ := raw.Headers[wire.HeaderPass].(string)
 	return &waitingMessage{
 		Republished: wire.Republished{
-			Delivery:    &d.Delivery,
-			Target:      wire.ThroughLadder,
-			Destination: destination,
+			Delivery:     &d.Delivery,
+			Target:       wire.ThroughLadder,
+			Destination:  destination,
+			ZeroPriority: session.HasZeroPriority(raw),
 		},
 		parsed:      d,
 		level:       level,

@@ -137,6 +137,7 @@ func (p *replayer) replayQueue(ctx context.Context, queue string, prepare func(a
 					r.Keep(raw)
 					p.result.Kept++
 				default:
+					m.ZeroPriority = session.HasZeroPriority(&raw)
 					outgoing = append(outgoing, m)
 				}
 			}

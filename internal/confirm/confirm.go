@@ -34,6 +34,8 @@ var ErrBacklog = fmt.Errorf("ladder: not sent because of a backlog: messages are
 // A Message is a message to send, and the state of sending it.
 type Message struct {
 	Publishing amqp.Publishing
+	// ZeroPriority sends a Publishing.Priority of 0, which amqp091-go would omit.
+	ZeroPriority bool
 	// Destination names the message's final recipient. If the broker refuses a message for lack of
 	// permission, other messages with the same Destination are sent alone for ten seconds.
 	Destination string

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/session"
 )
 
 // destinationGroups is the number of channels for an exchange that routes to several queues. A
@@ -275,6 +277,9 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 	routingKey, msg := a.message.Path.Stamp(key)
 	msg.Body = a.body
 	a.body = nil
+	if a.message.ZeroPriority {
+		session.SetZeroPriority(&msg)
+	}
 	a.watched = pc.returns.watch(returnKey{id: msg.MessageId, exchange: exchange, key: routingKey})
 	confirm, err := pc.channel.PublishWithDeferredConfirm(exchange, routingKey, true, false, msg)
 	if errors.Is(err, amqp.ErrClosed) {

@@ -22,8 +22,8 @@ import (
 // A headerFilter is the net.Conn that amqp091-go uses. It wraps the TLS connection or the plain
 // socket. If amqp091-go cannot read a message's headers, it closes the connection, and the broker
 // later delivers the same message again. To break that loop, the filter removes the unreadable
-// headers from content header frames. All other incoming bytes pass unchanged. Outgoing bytes go
-// through a writeFilter.
+// headers from content header frames. It also marks the priority 0 (see markZeroPriority). All
+// other incoming bytes pass unchanged. Outgoing bytes go through a writeFilter.
 type headerFilter struct {
 	net.Conn
 	// frameSize is the negotiated frame_max. During the handshake it is 0, and nothing is filtered.
@@ -93,6 +93,7 @@ func (hf *headerFilter) nextFrame() error {
 			return err
 		}
 		if isReadable(frame, limit) {
+			markZeroPriority(frame) // in the buffer of hf.in, from which Read takes the frame
 			hf.passThrough = size
 			return nil
 		}
@@ -106,6 +107,7 @@ func (hf *headerFilter) nextFrame() error {
 		// Replace the whole buffer, to free the memory of a huge frame.
 		hf.buffered = *bytes.NewBuffer(sanitizeHeader(frame, limit))
 	}
+	markZeroPriority(hf.buffered.Bytes())
 	return nil
 }
 

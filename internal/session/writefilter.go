@@ -3,10 +3,12 @@ package session
 import (
 	"encoding/binary"
 	"io"
+	"slices"
 )
 
-// A writeFilter receives the bytes that amqp091-go writes, before TLS encrypts them. It
-// drops frames for a channel that the broker has closed.
+// A writeFilter receives the bytes that amqp091-go writes, before TLS encrypts them. It applies
+// restoreZeroPriority, and drops frames for a channel that the broker has closed. All other bytes
+// pass unchanged.
 //
 // amqp091-go sends channel.close-ok before it marks the channel as closed. A call that does not
 // wait for an answer can send a frame in between, and RabbitMQ then closes the whole connection.
@@ -17,6 +19,7 @@ type writeFilter struct {
 	partial   []byte          // the first bytes of a frame, if too few for startFrame
 	remaining int             // bytes of the current frame that are still to come
 	dropping  bool            // whether the current frame is dropped
+	isRanked  bool            // the current frame is a content header with a priority, and is whole
 }
 
 const (
@@ -47,6 +50,10 @@ func (f *writeFilter) Write(b []byte) (int, error) {
 		}
 		n := min(f.remaining, len(b)-passing)
 		f.remaining -= n
+		if f.isRanked && wantsZeroPriority(b[passing:passing+n]) {
+			b = slices.Clone(b) // a writer must not change its argument
+			restoreZeroPriority(b[passing : passing+n])
+		}
 		if !f.dropping {
 			passing += n
 			continue
@@ -70,15 +77,25 @@ func (f *writeFilter) forward(b []byte) (err error) {
 	return err
 }
 
-// startFrame decides whether to drop the frame at the start of b. It returns false if b is too
+// startFrame decides what to do with the frame at the start of b. It returns false if b is too
 // short to decide.
 func (f *writeFilter) startFrame(b []byte) bool {
 	if len(b) < frameHeaderSize {
 		return false
 	}
 	channel := binary.BigEndian.Uint16(b[frameChannelOffset:])
+	size := int(binary.BigEndian.Uint32(b[payloadSizeOffset:])) + frameOverhead
 	var method uint32
-	if b[0] == methodFrame {
+	f.isRanked = false
+	switch b[0] {
+	case contentHeaderFrame:
+		frame := b[:min(size, len(b))]
+		f.isRanked = hasPriority(frame)
+		needsMore := f.isRanked || len(frame) < propertiesOffset
+		if needsMore && len(frame) < size {
+			return false
+		}
+	case methodFrame:
 		if len(b) < methodIDEnd {
 			return false
 		}
@@ -87,7 +104,7 @@ func (f *writeFilter) startFrame(b []byte) bool {
 	if method == channelOpen {
 		delete(f.closed, channel)
 	}
-	f.remaining = int(binary.BigEndian.Uint32(b[payloadSizeOffset:])) + frameOverhead
+	f.remaining = size
 	f.dropping = f.closed[channel]
 	if method == channelCloseOk {
 		f.closed[channel] = true

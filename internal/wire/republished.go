@@ -21,6 +21,8 @@ type Republished struct {
 	NotBefore   time.Time // when the message is due; the zero time means now
 	// Margin makes the message wait longer than NotBefore says, without changing its header.
 	Margin time.Duration
+	// ZeroPriority means that the message came with the priority 0, which Delivery does not show.
+	ZeroPriority bool
 	// KeepUserID makes the publish fail with ErrUserID if the message would lose its UserId.
 	KeepUserID bool
 	// LostUserID is a result. It means that the broker accepted the message only without its UserId.

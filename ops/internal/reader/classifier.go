@@ -94,7 +94,7 @@ func (c *classifier) classify(m messageFacts, now time.Time) verdict {
 	c.clockLead = max(c.clockLead, m.lastEvent.Sub(now))
 	if v == reconsidered {
 		c.awaited[m.arrivalKey()]--
-	} else if m.priority == 0 {
+	} else if !c.hasPriority(m) {
 		c.seenWithoutPriority++
 	}
 	if v.isOld() {
@@ -128,6 +128,12 @@ func (c *classifier) judge(m messageFacts, now time.Time) verdict {
 	return unsuspected
 }
 
+// hasPriority reports whether a queue can rank m differently from a message without a priority.
+func (c *classifier) hasPriority(m messageFacts) bool {
+	ranksBelowDefault := m.zeroPriority && c.hasDefaultPriority
+	return m.priority > 0 || ranksBelowDefault
+}
+
 // isLate ignores a time far in the future, because that comes from a wrong clock.
 func (c *classifier) isLate(m messageFacts, now time.Time) bool {
 	return m.arrived.After(c.began) && m.arrived.Before(now.Add(clockTolerance))
@@ -143,7 +149,7 @@ func (c *classifier) canBeBack(m messageFacts) bool {
 func (c *classifier) isBeyondLength(m messageFacts) bool {
 	// Without priorities, the old messages come first, unless another reader has requeued them.
 	mayBeRequeued := m.redelivered && !m.arrived.After(c.began)
-	isInOrder := !c.sawPriority && m.priority == 0 && !mayBeRequeued
+	isInOrder := !c.sawPriority && !c.hasPriority(m) && !mayBeRequeued
 	if isInOrder {
 		return c.seenWithoutPriority >= c.length
 	}
@@ -153,7 +159,7 @@ func (c *classifier) isBeyondLength(m messageFacts) bool {
 
 func (c *classifier) countOld(m messageFacts) {
 	if !c.reachedCount() {
-		c.sawPriority = c.sawPriority || m.priority > 0
+		c.sawPriority = c.sawPriority || c.hasPriority(m)
 		c.maxPriority = max(c.maxPriority, m.priority, defaultPriority)
 	}
 	c.remaining--

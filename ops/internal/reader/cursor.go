@@ -6,6 +6,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
@@ -55,7 +56,7 @@ func (c *Cursor) Admit(raw *amqp.Delivery) bool {
 	}
 	c.read++
 	if c.CanOvertake && !c.overtaken {
-		c.overtaken = raw.Priority > 0 || c.isNew(raw)
+		c.overtaken = raw.Priority > 0 || session.HasZeroPriority(raw) || c.isNew(raw)
 	}
 	return true
 }

@@ -7,16 +7,18 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/table"
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
 // messageFacts are what a classifier knows about a message.
 type messageFacts struct {
-	tag         uint64
-	fingerprint uint64
-	priority    uint8
-	redelivered bool
+	tag          uint64
+	fingerprint  uint64
+	priority     uint8
+	zeroPriority bool // the message has the priority 0, and not just none
+	redelivered  bool
 	// lastEvent is when the message was stopped, last failed or was last dead-lettered, by the clock
 	// of whoever wrote that header.
 	lastEvent time.Time
@@ -28,10 +30,11 @@ type messageFacts struct {
 // factsOf describes a message. For onlyDue, see Reader.OnlyDueMessages.
 func factsOf(raw *amqp.Delivery, onlyDue bool) messageFacts {
 	m := messageFacts{
-		tag:         raw.DeliveryTag,
-		fingerprint: fingerprint(raw),
-		priority:    raw.Priority,
-		redelivered: raw.Redelivered,
+		tag:          raw.DeliveryTag,
+		fingerprint:  fingerprint(raw),
+		priority:     raw.Priority,
+		zeroPriority: session.HasZeroPriority(raw),
+		redelivered:  raw.Redelivered,
 	}
 	m.lastEvent, m.hasStopTime = wire.StopTime(raw.Headers)
 	if !m.hasStopTime {

@@ -29,6 +29,9 @@ const (
 	classic     queueKind = "classic"     // with x-max-priority
 )
 
+// explicitZero is the fakeMessage.priority of a message with the priority 0, since 0 means none.
+const explicitZero = 255
+
 func (k queueKind) version() string {
 	if k == quorumOf43 {
 		return "4.3.6"
@@ -37,6 +40,9 @@ func (k queueKind) version() string {
 }
 
 func (k queueKind) rank(m *fakeMessage) uint8 {
+	if m.priority == explicitZero {
+		return 0
+	}
 	switch k {
 	case quorumOf43:
 		return cmp.Or(m.priority, defaultPriority)
@@ -269,13 +275,22 @@ func (q *fakeQueue) sendMessage(m *fakeMessage, method []byte) {
 		class    = uint16(protocol.BasicDeliver >> 16)
 		weight   = uint16(0)
 		bodySize = uint64(0)
-		present  = protocol.HasHeaders | protocol.HasPriority | protocol.HasMessageID | protocol.HasAppID
 	)
+	present := protocol.HasHeaders | protocol.HasMessageID | protocol.HasAppID
+	var priority []byte
+	if m.priority > 0 {
+		present |= protocol.HasPriority
+		priority = []byte{m.priority % explicitZero}
+	}
 	var headers []byte
 	if m.timeHeader != "" {
 		headers = protocol.Encode(m.timeHeader, protocol.FieldInt64, m.time.UnixMilli())
 	}
-	properties := protocol.Encode(class, weight, bodySize, present, protocol.LongString(headers), m.priority, m.id, strconv.Itoa(m.serial))
+	properties := slices.Concat(
+		protocol.Encode(class, weight, bodySize, present, protocol.LongString(headers)),
+		priority,
+		protocol.Encode(m.id, strconv.Itoa(m.serial)),
+	)
 	frames := protocol.Frame{Kind: protocol.FrameMethod, Channel: channel, Payload: method}.AppendTo(nil)
 	frames = protocol.Frame{Kind: protocol.FrameHeader, Channel: channel, Payload: properties}.AppendTo(frames)
 	q.replies <- fakeReply{frames: frames, takes: q.perMessage}

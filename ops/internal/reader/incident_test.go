@@ -289,7 +289,7 @@ func (p *play) addNew(age time.Duration) {
 	}
 	var priority uint8
 	if p.Priorities {
-		priority = pick[uint8](p.random, 0, 0, 1, 9)
+		priority = pick[uint8](p.random, 0, explicitZero, 0, 1, 9)
 	}
 	p.add(id, priority, age)
 }
