@@ -77,3 +77,17 @@ func TestClassifierFillsAGapOnlyIfAClockExplainsIt(t *testing.T) {
 		}
 	}
 }
+
+// From RabbitMQ 4.3 on, a newcomer without a priority overtakes old messages with the priority 0.
+func TestOldMessageWithThePriorityZeroCanBeOvertaken(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	zero := messageFacts{zeroPriority: true}
+	for _, hasDefaultPriority := range []bool{true, false} {
+		c := newClassifier(now, 2, 0, hasDefaultPriority)
+		c.classify(zero, now)
+		c.classify(messageFacts{}, now)
+		assert.Equal(t, hasDefaultPriority, !c.expectsNoMore())
+		assert.Equal(t, hasDefaultPriority, c.classify(zero, now).isOld())
+	}
+}
