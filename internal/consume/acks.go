@@ -144,6 +144,13 @@ func (a *ackBatcher) nacked(tag uint64) {
 	a.settled.add(tag)
 }
 
+// firstUnsettled returns the lowest tag whose ack or nack has not been sent.
+func (a *ackBatcher) firstUnsettled() uint64 {
+	a.settleMu.Lock()
+	defer a.settleMu.Unlock()
+	return a.settled.firstMissing()
+}
+
 // delay makes later acks wait for flush or resume. It never waits for the network.
 func (a *ackBatcher) delay() {
 	a.mu.Lock()

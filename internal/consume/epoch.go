@@ -116,11 +116,12 @@ func (c *Subscriber) openSubscription(ctx, setupCtx context.Context, ep *epoch) 
 	s := newSubscription(ep.traits, c.planPrefetch(ep.traits))
 	s.acks.size = ackBatchSize(s.prefetch, c.config.Concurrency)
 	// The other half of the spare prefetch is for new deliveries, and for messages being deferred.
-	s.scheduler = gate.NewScheduler[job](c.config.Gate, max(s.prefetch-c.config.Concurrency, 0)/2)
+	s.scheduler = gate.NewScheduler[*job](c.config.Gate, max(s.prefetch-c.config.Concurrency, 0)/2)
+	s.setAside = func(raw *amqp.Delivery) { c.receive(raw).SetAside(s.contexts, 0) }
 	if c.config.RespectsIsolation() {
 		s.consumerTag = entry.ConsumerTag
 	}
-	if err := ep.session.Call(setupCtx, func() error { return s.open(ctx, ep.session, &c.config) }); err != nil {
+	if err := ep.session.Call(setupCtx, func() error { return s.open(ctx, ep.session, &c.config, &c.overruns) }); err != nil {
 		return nil, session.Explain(err)
 	}
 	c.open.add(s)

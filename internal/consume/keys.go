@@ -12,13 +12,10 @@ import (
 // their delivery and their handler. Messages in the scheduler are unstarted, like any others that
 // were prefetched.
 
-// A wakeup makes subscription.next return errWoken. The zero value never does.
+// A wakeup makes Subscriber.next return errWoken. The zero value never does.
 type wakeup struct {
 	changed <-chan struct{}
 	timeout <-chan time.Time
-	// candidate wakes the caller when a poison candidate arrives. Without a free handler, several
-	// candidates could gather in the scheduler, and then start together.
-	candidate bool
 }
 
 var errWoken = errors.New("a waiting message may be able to start")
@@ -30,10 +27,10 @@ func (c *Subscriber) looksAhead(s *subscription) bool {
 }
 
 // nextByKey is like nextInOrder. Meanwhile, it defers messages whose keys are held back or busy.
-func (c *Subscriber) nextByKey(ctx context.Context, s *subscription) (job, gate.Permit, error) {
+func (c *Subscriber) nextByKey(ctx context.Context, s *subscription) (*job, gate.Permit, error) {
 	for {
-		if ok, err := c.awaitStart(ctx, s, false); !ok {
-			return job{}, gate.Permit{}, err
+		if ok, err := c.awaitStart(ctx, s); !ok {
+			return nil, gate.Permit{}, err
 		}
 		permit, err := c.acquirePermit(ctx, s)
 		if j, tied := s.scheduler.Start(permit); tied.Granted() || !permit.Granted() {
@@ -43,10 +40,9 @@ func (c *Subscriber) nextByKey(ctx context.Context, s *subscription) (job, gate.
 	}
 }
 
-// awaitStart follows the scheduler's steps until a message can start. While it looks ahead, it also
-// returns true for a poison candidate. If the subscription ends first, awaitStart returns false and
-// the error for dispatch to return.
-func (c *Subscriber) awaitStart(ctx context.Context, s *subscription, lookingAhead bool) (ok bool, _ error) {
+// awaitStart follows the scheduler's steps until a message can start. If the subscription ends
+// first, awaitStart returns false and the error for dispatch to return.
+func (c *Subscriber) awaitStart(ctx context.Context, s *subscription) (ok bool, _ error) {
 	maxWait := s.maxPermitWait / 2
 	if s.draining {
 		maxWait = 0 // handling all of a large prefetch would make a pause slow
@@ -55,16 +51,13 @@ func (c *Subscriber) awaitStart(ctx context.Context, s *subscription, lookingAhe
 		if s.contexts.Channel.Err() != nil {
 			return false, s.closeErr
 		}
-		if lookingAhead && len(s.poisonCandidates.waiting) > 0 {
-			return true, nil
-		}
 		switch step := s.scheduler.Next(maxWait); step.Action {
 		case gate.Start:
 			return true, nil
 		case gate.Defer:
 			c.startDeferral(s, step.Message, step.Wait)
 		case gate.Receive:
-			if more, err := c.receiveOrWait(ctx, s, step, lookingAhead); !more {
+			if more, err := c.receiveOrWait(ctx, s, step); !more {
 				return false, err
 			}
 		case gate.Sleep:
@@ -81,38 +74,43 @@ func (c *Subscriber) awaitStart(ctx context.Context, s *subscription, lookingAhe
 
 // receiveOrWait adds the next delivery to the scheduler, unless the step's wait ends first. It
 // returns false if the subscription has no messages left.
-func (c *Subscriber) receiveOrWait(ctx context.Context, s *subscription, step gate.Step[job], lookingAhead bool) (more bool, _ error) {
-	wake := wakeup{changed: step.Changed, candidate: lookingAhead}
+func (c *Subscriber) receiveOrWait(ctx context.Context, s *subscription, step gate.Step[*job]) (more bool, _ error) {
+	wake := wakeup{changed: step.Changed}
 	if step.Wait != gate.UnknownWait {
 		wake.timeout = time.After(step.Wait)
 	}
-	j, received, err := s.next(ctx, wake)
-	if received {
-		j.message = c.receive(new(j.raw))
+	j, err := c.next(ctx, s, wake)
+	if j != nil {
+		j.message = c.receive(&j.raw)
 		key, deferredUntil := j.message.Key()
 		s.scheduler.Add(key, deferredUntil, j)
 	}
 	if errors.Is(err, errWoken) {
 		return true, nil
 	}
-	return received, err
+	return j != nil, err
 }
 
 // startDeferral republishes a message in the background. That takes none of the handler slots.
-func (c *Subscriber) startDeferral(s *subscription, j job, delay time.Duration) {
+func (c *Subscriber) startDeferral(s *subscription, j *job, delay time.Duration) {
 	forKey := !s.draining
+	c.settleInBackground(s, j, func() { j.message.Defer(s.contexts, delay, forKey) })
+}
+
+// settleInBackground calls settle, which acks or nacks a message without calling its handler.
+func (c *Subscriber) settleInBackground(s *subscription, j *job, settle func()) {
 	wantsAnother := s.oneShot && !s.draining // the subscription has yet to start its one handler
 	if s.oneShot && s.draining {
 		s.handlersStarted++ // the ack stays delayed, so s must be replaced if the pause ends
 	}
-	if s.isNearLimit(j.raw) {
+	if s.isNearLimit(&j.raw) {
 		s.nearLimitTags.Store(j.raw.DeliveryTag, true)
 	}
 	c.inProgress.Add(1)
 	s.unsettled.Go(func() {
 		defer c.inProgress.Add(-1)
 		defer j.settled()
-		j.message.Defer(s.contexts, delay, forKey)
+		settle()
 		if wantsAnother && s.contexts.Running.Err() == nil {
 			s.acks.flush()
 		}

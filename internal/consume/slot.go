@@ -14,7 +14,7 @@ type Slot struct {
 	slots        chan struct{} // Subscriber.handlerSlots, or nil after the release
 	subscription *subscription
 	permit       gate.Permit
-	tag          uint64
+	job          *job
 	began        time.Time // zero after the handler has ended
 }
 
@@ -36,7 +36,7 @@ func (s *Slot) Ack(raw *amqp.Delivery) error {
 		return raw.Ack(false)
 	}
 	s.endHandler()
-	wait := s.subscription.startAck(s.tag)
+	wait := s.subscription.startAck(s.job.raw.DeliveryTag)
 	s.Release()
 	return wait()
 }
@@ -46,9 +46,10 @@ func (s *Slot) endHandler() {
 		return
 	}
 	if time.Since(s.began) > quickHandler {
-		s.subscription.acks.markUrgent(s.tag)
+		s.subscription.acks.markUrgent(s.job.raw.DeliveryTag)
 	}
 	s.began = time.Time{}
 	s.permit.Release()
+	s.subscription.handlers.remove(s.job)
 	s.subscription.runningHandlers.Add(-1)
 }

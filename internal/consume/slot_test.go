@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
@@ -14,7 +15,7 @@ func takeSlot(s *subscription) (*Slot, chan struct{}) {
 	slots := make(chan struct{}, 1)
 	slots <- struct{}{}
 	s.runningHandlers.Add(1)
-	return &Slot{slots: slots, subscription: s, tag: 1, began: time.Now()}, slots
+	return &Slot{slots: slots, subscription: s, job: &job{raw: amqp.Delivery{DeliveryTag: 1}}, began: time.Now()}, slots
 }
 
 func TestSlowHandlerSendsItsAckBeforeTheNextOneStarts(t *testing.T) {

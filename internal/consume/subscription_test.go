@@ -56,8 +56,9 @@ func TestRedeliveredMessageIsAcknowledgedAtOnce(t *testing.T) {
 		deliveries <- amqp.Delivery{DeliveryTag: 1, Redelivered: true}
 		deliveries <- amqp.Delivery{DeliveryTag: 2}
 		s.deliveries = deliveries
+		s.scheduler = new(gate.Scheduler[*job])
 		for _, want := range []time.Duration{0, time.Millisecond} {
-			j, _, err := s.next(t.Context(), wakeup{})
+			j, err := new(Subscriber).next(t.Context(), s, wakeup{})
 			require.NoError(t, err)
 			began := time.Now()
 			require.NoError(t, j.raw.Ack(false))
@@ -87,7 +88,7 @@ func TestOnlyTheAckOfAQuickHandlerWaits(t *testing.T) {
 				require.NoError(t, raw.Ack(false))
 			}}
 			began := time.Now()
-			c.runJob(s, &job{raw, func() {}, message}, gate.Permit{})
+			c.runJob(s, &job{raw: raw, message: message}, gate.Permit{})
 			assert.Equal(t, handlerTime+wait, time.Since(began))
 		})
 	}

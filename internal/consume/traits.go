@@ -7,6 +7,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/poison"
 	"github.com/rabbitladder/ladder/internal/table"
 	"github.com/rabbitladder/ladder/internal/version"
 )
@@ -28,7 +29,7 @@ type queueTraits struct {
 	seemsClassic   bool  // see mayCount
 	nackIsFree     bool  // on this broker, a nack never counts towards a delivery limit
 	nearLimitCount int64 // from this x-delivery-count on, a message is near the delivery limit
-	poisonCount    int64 // from this x-delivery-count on, a message is a poison candidate
+	poison         poison.Queue
 }
 
 func newQueueTraits(info declare.QueueInfo, brokerVersion string, config *Config) queueTraits {
@@ -39,16 +40,23 @@ func newQueueTraits(info declare.QueueInfo, brokerVersion string, config *Config
 	// It assumes that every classic queue is. Other queue types cannot be auto-delete.
 	assumeAutoDelete := config.Passive && info.Classic
 	timeoutMillis, _ := table.Integer(info.Arguments["x-consumer-timeout"])
+	preserveOrder := singleActive || mayNeedOrder
+	limit, chosen := deliveryLimit(info)
 	return queueTraits{
 		singleActive:      singleActive,
 		maybeSingleActive: singleActive || argumentsUnknown,
-		preserveOrder:     singleActive || mayNeedOrder,
+		preserveOrder:     preserveOrder,
 		mayAutoDelete:     info.Temporary || assumeAutoDelete,
 		consumerTimeout:   time.Duration(timeoutMillis) * time.Millisecond,
 		seemsClassic:      info.Classic,
 		nackIsFree:        version.NackSkipsDeliveryLimit(brokerVersion),
 		nearLimitCount:    nearLimitCount(info, brokerVersion),
-		poisonCount:       max(deliveryLimit(info, brokerVersion)/2, 1),
+		poison: poison.Queue{
+			Limit:       limit,
+			DeadLetters: chosen && info.Arguments["x-dead-letter-exchange"] != nil,
+			Ordered:     preserveOrder && config.Concurrency == 1,
+			Prefetch:    config.Prefetch,
+		},
 	}
 }
 
@@ -57,27 +65,33 @@ func newQueueTraits(info declare.QueueInfo, brokerVersion string, config *Config
 // reveals itself when it delivers a message again, because only a quorum queue adds a count.
 //
 // A count that a publisher has copied misleads this test. The message can then lose its place.
-func (t queueTraits) mayCount(raw amqp.Delivery) bool {
-	counted := raw.Redelivered && deliveryCount(raw) > 0
-	return counted || !t.seemsClassic
+func (t queueTraits) mayCount(raw *amqp.Delivery) bool {
+	return deliveryCount(raw) > 0 || !t.seemsClassic
 }
 
 // requeueIsFree reports whether a nack leaves a message's delivery count alone, as far as is known.
-func (t queueTraits) requeueIsFree(raw amqp.Delivery) bool { return t.nackIsFree || !t.mayCount(raw) }
+func (t queueTraits) requeueIsFree(raw *amqp.Delivery) bool { return t.nackIsFree || !t.mayCount(raw) }
 
-// defaultDeliveryLimit is RabbitMQ's default since 4.0.
-const defaultDeliveryLimit = 20
+// countMatters reports whether one more counted delivery could harm a message. A suspect would seem
+// to have crashed, and a message with a high count may meet only consumers that stop at once.
+func (t queueTraits) countMatters(raw *amqp.Delivery) bool {
+	history := historyOf(raw)
+	return history.Suspect || history.Count >= t.poison.ResetCount()
+}
 
-func deliveryLimit(info declare.QueueInfo, brokerVersion string) int64 {
+// needsCopy reports whether a message must be replaced by a copy instead of being requeued.
+func (t queueTraits) needsCopy(raw *amqp.Delivery) bool {
+	return t.countMatters(raw) && !t.requeueIsFree(raw)
+}
+
+// deliveryLimit returns the limit that the queue's owner has chosen, or else RabbitMQ's default. The
+// default also stands for a policy, which a consumer can't see.
+func deliveryLimit(info declare.QueueInfo) (limit int64, chosen bool) {
 	limit, given := table.Integer(info.Arguments["x-delivery-limit"])
-	switch {
-	case !given && !version.Before(brokerVersion, 4, 0, 0):
-		return defaultDeliveryLimit
-	case !given || limit < 0: // a negative number means no limit
-		return declare.NoDeliveryLimit
-	default:
-		return limit
+	if !given || limit < 0 || limit >= declare.NoDeliveryLimit { // a negative number means no limit
+		return poison.DefaultLimit, false
 	}
+	return limit, true
 }
 
 func nearLimitCount(info declare.QueueInfo, brokerVersion string) int64 {
@@ -90,7 +104,7 @@ func nearLimitCount(info declare.QueueInfo, brokerVersion string) int64 {
 		return 1 // the delivery limit is unknown; mayCount exempts a queue that is really classic
 	default:
 		// Be cautious, because a policy can lower the delivery limit.
-		limit := min(deliveryLimit(info, brokerVersion), defaultDeliveryLimit)
-		return limit/2 - 1
+		limit, _ := deliveryLimit(info)
+		return min(limit, poison.DefaultLimit)/2 - 1
 	}
 }

@@ -20,25 +20,25 @@ func TestDeliveryLimitOfAQueue(t *testing.T) {
 	}
 	plain := declare.QueueInfo{Arguments: amqp.Table{}}
 	for name, c := range map[string]struct {
-		info              declare.QueueInfo
-		version           string
-		poison, nearLimit int64
-		requeueIsFree     bool
+		info             declare.QueueInfo
+		version          string
+		reset, nearLimit int64
+		requeueIsFree    bool
 	}{
-		"no default limit":  {plain, "3.10.8", declare.NoDeliveryLimit / 2, never, false},
+		"no default limit":  {plain, "3.10.8", 10, never, false},
 		"nacks count":       {plain, "4.0.5", 10, never, false},
 		"the default limit": {plain, "4.3.6", 10, 9, true},
 		"unknown arguments": {declare.QueueInfo{}, "4.3.6", 10, 1, true},
 		"the lowest limit":  {limited(0), "4.3.6", 1, -1, true},
 		"a low limit":       {limited(6), "4.3.6", 3, 2, true},
-		"a high limit":      {limited(100), "4.3.6", 50, 9, true},
-		"a negative limit":  {limited(-1), "4.3.6", declare.NoDeliveryLimit / 2, 9, true},
+		"a high limit":      {limited(100), "4.3.6", 10, 9, true},
+		"a negative limit":  {limited(-1), "4.3.6", 10, 9, true},
 		"a classic queue":   {declare.QueueInfo{Classic: true}, "4.0.5", 10, never, true},
 	} {
 		s := newSubscription(newQueueTraits(c.info, c.version, new(Config)), prefetchPlan{})
-		assert.Equal(t, c.poison, s.poisonCandidates.minDeliveryCount, name)
+		assert.Equal(t, c.reset, s.poison.ResetCount(), name)
 		assert.Equal(t, c.nearLimit, s.nearLimitCount, name)
-		assert.Equal(t, c.requeueIsFree, s.requeueIsFree(amqp.Delivery{}), name)
+		assert.Equal(t, c.requeueIsFree, s.requeueIsFree(new(amqp.Delivery)), name)
 	}
 }
 
@@ -58,9 +58,9 @@ func TestDeliveryCountRevealsAQuorumQueueThatSeemsClassic(t *testing.T) {
 		"a count that a publisher wrote": {amqp.Delivery{Headers: counted}, false},
 		"a quorum queue's redelivery":    {amqp.Delivery{Redelivered: true, Headers: counted}, true},
 	} {
-		assert.Equal(t, !c.quorum, on("4.0.5").requeueIsFree(c.raw), name)
-		assert.True(t, on("4.3.6").requeueIsFree(c.raw), name)
-		assert.Equal(t, c.quorum, on("4.3.6").isNearLimit(c.raw), name)
+		assert.Equal(t, !c.quorum, on("4.0.5").requeueIsFree(&c.raw), name)
+		assert.True(t, on("4.3.6").requeueIsFree(&c.raw), name)
+		assert.Equal(t, c.quorum, on("4.3.6").isNearLimit(&c.raw), name)
 	}
 }
 

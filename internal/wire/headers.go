@@ -29,6 +29,9 @@ const HeaderHandledIn = "ladder-handled-in"
 // busy, or because its queue is paused.
 const HeaderDeferred = "ladder-deferred"
 
+// HeaderSuspect marks a message that may be killing the process. Handlers do not see it.
+const HeaderSuspect = "ladder-suspect"
+
 // HeaderPass marks the copies that an operator publishes in one pass through the levels, so that
 // the pass recognizes them when it reads them again. Handlers do not see it.
 //

@@ -117,8 +117,7 @@ func ready(mux *http.ServeMux, consumer *ladder.Consumer) {
 }
 
 func limited(url string) ladder.ConsumerConfig {
-	// docs: begin
-	config := ladder.ConsumerConfig{
+	return ladder.ConsumerConfig{
 		Connection:   &ladder.Connection{URLs: []string{url}},
 		Queue:        "mailer",
 		Destinations: []string{"email.delivery"},
@@ -130,8 +129,6 @@ func limited(url string) ladder.ConsumerConfig {
 			"x-overflow":                "reject-publish",
 		},
 	}
-	// docs: end
-	return config
 }
 
 func declare(ctx context.Context, l *ladder.Ladder, connection *ladder.Connection) error {
@@ -248,8 +245,7 @@ func TestPassiveConsumerAndReplay(t *testing.T) {
 	require.NoError(t, publisher.Close(ctx))
 }
 
-// TestDeliveryLimit has a queue with the document's limit, and a message that is the end of all who
-// take it.
+// TestDeliveryLimit lets RabbitMQ dead-letter a message into the failed queue, and replays it.
 func TestDeliveryLimit(t *testing.T) {
 	t.Parallel()
 	url := brokertest.VHost(t)

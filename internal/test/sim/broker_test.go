@@ -37,6 +37,7 @@ type broker struct {
 	roundTrip    time.Duration // delays all that the broker sends
 	bindDelay    time.Duration // of the answer to a binding
 	commandTime  time.Duration // of the metadata store, which runs one command at a time
+	initialCount int           // the delivery count of a publisher's message in the work queue
 	cutNode      string        // a node that has lost its peers
 
 	connections  []*connection
@@ -283,6 +284,10 @@ func (b *broker) route(name, key string) []*queue {
 func (b *broker) enqueue(q *queue, m message) {
 	b.lastPosition++
 	added := &queued{message: m, queue: q, position: b.lastPosition, arrived: time.Now()}
+	if q.name == workQueue && m.header.correlationID == "" {
+		added.deliveryCount = b.initialCount
+		added.redelivered = b.initialCount > 0
+	}
 	q.ready = append(q.ready, added)
 	b.history.addf("%s enters %s", m.body, q.name)
 	if q.kind != stream {

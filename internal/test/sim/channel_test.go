@@ -327,7 +327,7 @@ func (ch *channel) deliver(m *queued) {
 	b.checker.delivered(d)
 	content := m.message
 	content.header.correlationID = strconv.FormatUint(d.number, 10)
-	if m.deliveryCount > 0 && m.queue.arguments["x-delivery-limit"] == int64(lowDeliveryLimit) {
+	if m.deliveryCount > 0 {
 		content.header.addHeader("x-delivery-count", protocol.Encode(protocol.FieldInt64, int64(m.deliveryCount)))
 	}
 	if !m.lastDeath.at.IsZero() {

@@ -40,6 +40,7 @@ func (c *checker) checkTooOld(d *deliveryState) {
 	case age < s.maxAge-timingTolerance:
 		c.history.failf("%s failed as too old only %v after its delay with slack had ended", name, age)
 	case m.wasCalled, s.has(outage, throttling, pause), s.mayWaitForKeyEvent(d.key):
+	case s.mayHaveSuspects(): // they take turns
 	case c.workSince(m.firstArrived) < age/4:
 		c.history.failf("%s became too old, although the handlers were mostly idle", name)
 	}

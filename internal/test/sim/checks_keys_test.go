@@ -177,7 +177,7 @@ func (c *checker) checkStaysSubscribed(ch *channel) {
 func (c *checker) checkIdleTime(d *deliveryState) {
 	s := c.scenario
 	// With a slow broker, a consumer that runs no handler can be busy with deferrals.
-	if s.has(pause) || s.has(stopEvents...) || s.has(brokerEvents...) || s.confirmDelay > promptly {
+	if s.has(pause) || s.has(stopEvents...) || s.has(brokerEvents...) || s.confirmDelay > promptly || s.mayHaveSuspects() {
 		return
 	}
 	for _, n := range c.running {

@@ -40,7 +40,7 @@ func (c *checker) runReturned(consumer *client, err error, wasReady bool) {
 // checkNothingIsOpen checks that a consumer has left its queue, and keeps none of its messages.
 func (c *checker) checkNothingIsOpen(b *broker, consumer *client) {
 	for _, conn := range b.connections {
-		if conn.client != consumer {
+		if conn.client != consumer || consumer.dead {
 			continue
 		}
 		for _, ch := range conn.channels {

@@ -44,6 +44,7 @@ type checker struct {
 	outageAttempts map[string][]uint64 // by key, the numbers of deliveries whose Unavailable used an attempt
 	keys           map[consumerKey]*keyState
 	calls          map[callID][]call // those that have ended
+	crashes        int               // the processes that have died
 	lastEventAt    time.Time         // when the latest event began
 	firstRecovery  time.Time         // when the first outage of a key ends
 }
@@ -116,7 +117,7 @@ func (c *checker) expect(m message) expectation {
 	if original == nil {
 		return expectation{due: c.messages[m.body].due, attempt: 1}
 	}
-	if _, failed := m.header.headers[headerFailed]; failed && (original.mayFail() || failedAsTooOld(m)) {
+	if _, failed := m.header.headers[headerFailed]; failed && (original.mayFail() || failedAsTooOld(m) || failedAsKiller(m)) {
 		return expectation{attempt: original.attempt, mustFail: true, unavailable: original.unavailable}
 	}
 	if n := original.attempt; !original.keyPanic.IsZero() && n < maxAttempts && m.header.headers[ladder.HeaderAttempt] == int64(n+1) {
@@ -161,6 +162,10 @@ func (c *checker) storing(p publish, silence time.Duration) {
 func (c *checker) confirmed(m message) {
 	if original := c.original(m); original != nil {
 		original.copyConfirmed = true
+		if c.scenario.mayHaveSuspects() && slices.Contains(c.unstarted, original.queued) {
+			c.checkKeepsItsPlace(original)
+			c.leftQueue(original)
+		}
 		c.checkSpared(original, m)
 	} else {
 		c.messages[m.body].confirmed = true
@@ -196,11 +201,14 @@ func (c *checker) checkFailure(m message, want expectation) {
 	case failedAsTooOld(m):
 		c.checkTooOld(c.original(m))
 		c.checkHealthyWait(c.original(m))
+	case failedAsKiller(m):
+		c.checkKiller(m.body)
 	case !want.mayFail():
 		c.history.failf("%s reached the failed queue before attempt %d had failed", m.body, want.attempt)
 	}
 	// Without a further call, checkAttempt has not seen whether Unavailable has used an attempt.
-	usedAttempt := c.scenario.maxAge > 0 && want.unavailable != 0 && got == int64(want.attempt+1)
+	mayFailUncalled := c.scenario.maxAge > 0 || failedAsKiller(m)
+	usedAttempt := mayFailUncalled && want.unavailable != 0 && got == int64(want.attempt+1)
 	if got != int64(want.attempt) && !usedAttempt {
 		c.history.failf("%s failed in attempt %d, but its header says %v", m.body, want.attempt, got)
 	}
@@ -215,7 +223,8 @@ func (c *checker) delivered(d *delivery) {
 }
 
 func (c *checker) acknowledged(d *delivery) {
-	if state := c.deliveries[d.number]; !state.succeeded && !state.copyConfirmed {
+	state := c.deliveries[d.number]
+	if !state.succeeded && !state.copyConfirmed {
 		c.lostOrEarlyf("%v was acknowledged before its handler succeeded or its copy was confirmed", d)
 	}
 	c.checkConsumerTimeout(d)
@@ -226,23 +235,13 @@ func (c *checker) requeued(d *delivery) {
 	if c.scenario.hasGivenUp(d.consumer) {
 		c.messages[d.body].mayRepeat = true
 	}
-	// Holding back and a rate limit must not raise the delivery count. A stop or a pause may raise
-	// it once per consumer. So may hanging writes, because an idle consumer then leaves its node.
-	s := c.scenario
-	limit := s.count(networkCut, brokerRestart) + s.count(takeBackEvents...)
-	limit += (s.count(stopEvents...) + s.count(pause, writesHang)) * s.replicas
-	if s.shutdownTimeout > 0 { // at the timeout, a message can pass through two closing subscriptions
-		limit += s.count(stopEvents...)
-	}
-	if d.deliveryCount > limit {
-		c.history.failf("%v has a delivery count of %d, but the events explain only %d", d, d.deliveryCount, limit)
-	}
+	c.checkCount(d)
 	c.checkConsumerTimeout(d)
 }
 
 func (c *checker) checkConsumerTimeout(d *delivery) {
-	waitsForCopy := c.scenario.has(brokerEvents...)                    // until the broker takes it
-	waitsInTurn := c.scenario.deliveryLimit > 0 && d.deliveryCount > 0 // it may be a poison message
+	waitsForCopy := c.scenario.has(brokerEvents...) // until the broker takes it
+	waitsInTurn := c.scenario.mayHaveSuspects()     // a suspect can run alone
 	if waited := time.Since(d.sent); waited > consumerTimeout && !waitsForCopy && !waitsInTurn {
 		c.history.failf("%v was unacknowledged for %v", d, waited)
 	}
@@ -340,7 +339,7 @@ func (c *checker) checkAttempt(d *deliveryState, got int) {
 		c.history.failf("%v reached a handler, but belongs in the failed queue", d)
 	case got != d.attempt:
 		c.history.failf("%v has attempt %d instead of %d", d, got, d.attempt)
-	case len(c.outageAttempts[d.key]) > holdThreshold*s.consumerRuns()*s.count(outage, throttling, keyOutage, keyThrottling, keyHang):
+	case len(c.outageAttempts[d.key]) > holdThreshold*c.consumerRuns()*s.count(outage, throttling, keyOutage, keyThrottling, keyHang):
 		c.history.failf("%v used an attempt while its consumer should have held back", d)
 	}
 }
@@ -362,11 +361,18 @@ func (c *checker) checkConcurrency(consumer *client) {
 	}
 }
 
-func (c *checker) checkOrder(d *deliveryState) {
-	// Holding back and keys can send messages to the end of the queue.
+// isOrdered reports whether a delivery must start in the order of its queue. Holding back and keys
+// can send messages to the end of the queue.
+func (c *checker) isOrdered(d *deliveryState) bool {
 	s := c.scenario
 	oneAtATime := s.singleActive && s.variantOf(d.consumer).concurrency == 1
-	ordered := oneAtATime && !s.hasKeys() && !s.has(outage, throttling) && !s.has(brokerEvents...)
+	return oneAtATime && !s.hasKeys() && !s.has(outage, throttling) && !s.has(brokerEvents...)
+}
+
+func (c *checker) checkOrder(d *deliveryState) {
+	// So can many interruptions, unless a single killer causes them.
+	s := c.scenario
+	ordered := c.isOrdered(d) && (!s.mayHaveSuspects() || s.hasOnlyOneKiller() && !s.planned(d.body).kills)
 	// A message that is too old never starts.
 	c.unstarted = slices.DeleteFunc(c.unstarted, func(other *queued) bool { return c.outlives(other.body, 0) })
 	if ordered && len(c.unstarted) > 0 && c.unstarted[0].position < d.position {
@@ -380,12 +386,17 @@ func (c *checker) leftQueue(d *deliveryState) {
 	c.unstarted = slices.DeleteFunc(c.unstarted, func(other *queued) bool { return other == d.queued })
 }
 
+// consumerRuns returns how many consumers start in all, as far as is known.
+func (c *checker) consumerRuns() int {
+	return c.scenario.replicas + c.scenario.count(stopEvents...) + c.crashes
+}
+
 func (c *checker) checkRate() {
 	s := c.scenario
 	if s.rateInterval == 0 {
 		return
 	}
-	limit := int(rateWindow/s.rateInterval) + s.consumerRuns()
+	limit := int(rateWindow/s.rateInterval) + c.consumerRuns()
 	if n := len(c.starts); n > limit && time.Since(c.starts[n-1-limit]) < rateWindow {
 		c.history.failf("more than %d handlers started within %v", limit, rateWindow)
 	}
@@ -423,7 +434,7 @@ func (c *checker) checkThroughput() {
 		startTime = 15 * time.Second
 	)
 	s := c.scenario
-	if len(s.events) > 0 || s.failingHandlers || s.publishGap > 0 || s.maxDelay > 0 || len(c.starts) == 0 {
+	if len(s.events) > 0 || s.failingHandlers || s.publishGap > 0 || s.maxDelay > 0 || s.mayHaveSuspects() || len(c.starts) == 0 {
 		return
 	}
 	handlers := s.concurrency

@@ -21,9 +21,11 @@ type client struct {
 	name      string
 	stopping  bool // its orderly stop has begun
 	stopBegan time.Time
-	stopEnded time.Time // when Run returned
-	onlyNode  string    // if set, the client can dial no other node
-	readRate  int       // if set, the bytes that reach the client in a second
+	stopEnded time.Time     // when Run returned
+	dead      bool          // its process has been killed
+	died      chan struct{} // closed when the dead process has lost its connections
+	onlyNode  string        // if set, the client can dial no other node
+	readRate  int           // if set, the bytes that reach the client in a second
 }
 
 type connection struct {
@@ -50,7 +52,7 @@ func (b *broker) dialer(from *client) session.DialFunc {
 		defer b.mu.Unlock()
 		node, _, _ := net.SplitHostPort(address)
 		reachable := from.onlyNode == "" || from.onlyNode == node
-		if b.down.active() || !reachable {
+		if b.down.active() || !reachable || from.dead {
 			return nil, errors.New("the broker is down")
 		}
 		near, far := net.Pipe()
@@ -66,7 +68,11 @@ func (c *connection) isCutOff() bool { return c.node == c.broker.cutNode }
 
 func (c *connection) read() {
 	b := c.broker
-	defer b.update(c.close)
+	defer b.update(func() {
+		if !c.client.dead { // see simulation.kill
+			c.close()
+		}
+	})
 	r := bufio.NewReader(c.socket)
 	if _, err := r.Discard(len(protocol.Header)); err != nil {
 		return

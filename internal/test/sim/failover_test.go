@@ -53,7 +53,7 @@ func inCluster(t *testing.T, test func(s service, passive bool)) {
 				s := newSimulation(t, &sc, new(history))
 				t.Cleanup(func() { time.Sleep(stallLimit) })
 				s.checker.publishing(plannedMessage{name: "any"})
-				stop := s.startConsumer("declaring consumer", false)
+				stop := s.startConsumer(newProcess("declaring consumer"), false)
 				stop()
 				test(s.newService(), passive)
 			})

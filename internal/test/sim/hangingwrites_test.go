@@ -37,7 +37,7 @@ func withWorkingCluster(t *testing.T, version string, test func(service, *logTex
 				s, log := newSimulation(t, &sc, new(history)).newService(), new(logText)
 				t.Cleanup(func() { time.Sleep(stallLimit) })
 				s.checker.publishing(sc.messages[0])
-				s.startConsumer("declaring consumer", false)()
+				s.startConsumer(newProcess("declaring consumer"), false)()
 				s.broker.update(func() {
 					s.broker.declareQueue("inbox", nil)
 					delivery := s.broker.exchanges[s.ladder.DeliveryExchange()]

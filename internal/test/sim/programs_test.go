@@ -124,18 +124,18 @@ func (s *simulation) consumerConfig(from *client, passive bool) ladder.ConsumerC
 		config.QueueArguments["x-delivery-limit"] = s.deliveryLimit
 	}
 	if s.hasKeys() {
-		config.Key = s.key
+		config.Key = func(d *ladder.Delivery) string { return s.key(from, d) }
 		config.HandlerTimeout = handlerTimeout
 		config.Connection.Observer = holdObserver{observer}
 	}
 	return config
 }
 
-func (s *simulation) key(d *ladder.Delivery) string {
+func (s *simulation) key(consumer *client, d *ladder.Delivery) string {
 	m, number := s.planned(string(d.Body)), deliveryNumber(d.CorrelationId)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if d.Attempt <= m.keyPanics {
+	if d.Attempt <= m.keyPanics && !consumer.dead {
 		s.history.addf("%s (delivery %d) makes the key function panic", m.name, number)
 		s.checker.keyPanicked(number)
 		panic(errHandler)
@@ -153,7 +153,7 @@ type latenessObserver struct {
 
 func (o latenessObserver) Handled(_ context.Context, e ladder.HandleEvent) {
 	if e.Queue == workQueue {
-		o.broker.update(func() { o.checker.checkLateness(o.consumer, e) })
+		o.whileAlive(o.consumer, func() { o.checker.checkLateness(o.consumer, e) })
 	}
 }
 
@@ -161,14 +161,14 @@ func (o latenessObserver) Handled(_ context.Context, e ladder.HandleEvent) {
 type holdObserver struct{ latenessObserver }
 
 func (o holdObserver) KeyHoldBegan(e ladder.HoldBackEvent) {
-	o.broker.update(func() {
+	o.whileAlive(o.consumer, func() {
 		o.history.addf("%s holds the key %q", o.consumer.name, e.Key)
 		o.checker.holdBegan(o.consumer, e)
 	})
 }
 
 func (o holdObserver) KeyHoldEnded(e ladder.HoldBackEvent) {
-	o.broker.update(func() {
+	o.whileAlive(o.consumer, func() {
 		o.history.addf("%s releases the key %q", o.consumer.name, e.Key)
 		o.checker.holdEnded(o.consumer, e)
 	})
@@ -181,18 +181,19 @@ func (o holdObserver) HoldBackBegan(ladder.HoldBackEvent) {
 func (holdObserver) HoldBackEnded(ladder.HoldBackEvent) {}
 
 // startConsumer returns when the consumer is ready.
-func (s *simulation) startConsumer(name string, passive bool) (stop func()) {
-	c, stop := s.runConsumer(name, passive)
-	s.await(c.Ready(), name+" to start")
+func (s *simulation) startConsumer(from *client, passive bool) (stop func()) {
+	c, stop := s.runConsumer(from, passive)
+	s.await(c.Ready(), from.name+" to start")
 	return stop
 }
 
 // runConsumer does not wait for the consumer to be ready.
-func (s *simulation) runConsumer(name string, passive bool) (_ *ladder.Consumer, stop func()) {
-	from := &client{name: name}
+func (s *simulation) runConsumer(from *client, passive bool) (_ *ladder.Consumer, stop func()) {
+	name := from.name
 	config := s.consumerConfig(from, passive)
 	if s.neighbour {
-		s.neighbourStops = append(s.neighbourStops, s.startNeighbour(config.Connection))
+		stop := s.startNeighbour(config.Connection)
+		s.broker.update(func() { s.neighbourStops = append(s.neighbourStops, stop) })
 	}
 	c, err := ladder.NewConsumer(s.newLadder(s.t, s.variantOf(from).slack), config)
 	require.NoError(s.t, err)
@@ -205,7 +206,7 @@ func (s *simulation) runConsumer(name string, passive bool) (_ *ladder.Consumer,
 	go func() {
 		defer close(ended)
 		err := c.Run(ctx, handler)
-		s.broker.update(func() {
+		s.whileAlive(from, func() {
 			s.history.addf("%s has stopped with %v", name, err)
 			from.stopEnded = time.Now()
 			s.checker.runReturned(from, err, isClosed(c.Ready()))
@@ -259,6 +260,8 @@ func (s *simulation) checkStop(name string, err error) {
 
 // muxHandler puts a handler behind a Mux, and tells the checker what an outdated Mux postpones.
 func (s *simulation) muxHandler(consumer *client, handler ladder.Handler) ladder.Handler {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	isOutdated := s.rollout && !s.rolloutBegan && consumer.name == replicaName(0)
 	if !isOutdated {
 		return ladder.Mux{workQueue: handler, newDestination: handler}.Handle
@@ -270,7 +273,7 @@ func (s *simulation) muxHandler(consumer *client, handler ladder.Handler) ladder
 		if m := s.planned(string(d.Body)); m.hasNewDestination {
 			number := deliveryNumber(d.CorrelationId)
 			delay, _ := ladder.AsRetryAfter(err)
-			s.broker.update(func() {
+			s.whileAlive(consumer, func() {
 				s.history.addf("%s (delivery %d) has no handler in %s, and must wait for %v", m.name, number, consumer.name, delay)
 				s.checker.foundNoHandler(number, delay)
 			})
@@ -282,7 +285,7 @@ func (s *simulation) muxHandler(consumer *client, handler ladder.Handler) ladder
 func (s *simulation) handler(consumer *client) ladder.Handler {
 	return func(ctx context.Context, d *ladder.Delivery) error {
 		m, number := s.planned(string(d.Body)), deliveryNumber(d.CorrelationId)
-		s.broker.update(func() {
+		s.whileAlive(consumer, func() {
 			s.history.addf("%s (delivery %d) starts attempt %d in %s", m.name, number, d.Attempt, consumer.name)
 			s.checker.handlerStarted(consumer, d)
 		})
@@ -299,8 +302,15 @@ func (s *simulation) handler(consumer *client) ladder.Handler {
 			_ = await.Sleep(ctx, hang)
 		}
 
+		if m.kills && ctx.Err() == nil {
+			s.broker.update(func() { s.kill(consumer) })
+		}
+
 		s.mu.Lock()
 		defer s.mu.Unlock()
+		if consumer.dead {
+			return nil
+		}
 		r, wait := s.nextResult(ctx, m)
 		s.history.addf("%s (delivery %d) ends with %s", m.name, number, r)
 		if wait > 0 {

@@ -2,7 +2,6 @@ package sim_test
 
 import (
 	"cmp"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -30,15 +29,15 @@ type simulation struct {
 	ladder *ladder.Ladder
 	stops  []func() // by replica
 
-	neighbourStops []func()
-	rolloutBegan   bool // the outdated replica has started
-
 	mu                        sync.Mutex // guards the following, with all that they point to
 	broker                    *broker
 	checker                   *checker
 	history                   *history
 	outage, throttling, pause period
+	neighbourStops            []func()
+	rolloutBegan              bool                   // the outdated replica has started
 	usedResults               map[string]int         // by message
+	processes                 map[int]*client        // by replica
 	troubles                  map[string]*keyTrouble // by key
 }
 
@@ -49,13 +48,14 @@ func newSimulation(t *testing.T, sc *scenario, h *history) *simulation {
 	l := sc.newLadder(t, sc.slack)
 	h.began = time.Now()
 	s := &simulation{scenario: sc, t: t, ladder: l, history: h, checker: newChecker(sc, h), usedResults: map[string]int{}}
+	s.processes = map[int]*client{}
 	s.troubles = map[string]*keyTrouble{"": {}}
 	for _, key := range sc.keys {
 		s.troubles[key] = new(keyTrouble)
 	}
 	s.broker = &broker{
 		mu: &s.mu, history: h, checker: s.checker, version: sc.version, confirmDelay: sc.confirmDelay, storeTime: sc.storeTime,
-		exchanges: map[string]*exchange{}, queues: map[string]*queue{},
+		initialCount: sc.initialCount, exchanges: map[string]*exchange{}, queues: map[string]*queue{},
 	}
 	return s
 }
@@ -72,7 +72,7 @@ func simulate(t *testing.T, sc *scenario, h *history) *checker {
 	t.Helper()
 	s := newSimulation(t, sc, h)
 	if s.passive {
-		stop := s.startConsumer("declaring consumer", false)
+		stop := s.startConsumer(newProcess("declaring consumer"), false)
 		stop()
 	}
 	for i := range s.replicas {
@@ -96,20 +96,19 @@ func simulate(t *testing.T, sc *scenario, h *history) *checker {
 	for !s.finish() {
 		time.Sleep(pollInterval)
 	}
-	for _, stop := range slices.Concat(s.stops, s.neighbourStops) {
+	for _, stop := range s.stops {
+		stop()
+	}
+	for _, stop := range s.neighbourStops { // no replica starts any more
 		stop()
 	}
 	time.Sleep(stallLimit) // synctest reports the goroutines that remain after that
 	return s.checker
 }
 
-func (s *simulation) startReplica(i int) (stop func()) {
-	return s.startConsumer(replicaName(i), s.passive)
-}
-
 // interruptStart runs a further consumer for a time that is usually too short for its bindings.
 func (s *simulation) interruptStart(after time.Duration) {
-	_, stop := s.runConsumer("further consumer", s.passive)
+	_, stop := s.runConsumer(newProcess("further consumer"), s.passive)
 	s.broker.update(func() { s.broker.bindDelay = slowBinding })
 	time.Sleep(after)
 	stop()
@@ -134,6 +133,8 @@ func (s *simulation) apply(e event) {
 	case pause:
 		s.pauseQueue(e.length)
 	case consumerRestart, interruptedStart: // they wait, so the caller runs them without the lock
+	case kill:
+		s.kill(s.processes[e.replica])
 	case consumersCancel:
 		for _, ch := range b.workChannels() {
 			ch.takeBack()

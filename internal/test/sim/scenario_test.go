@@ -23,7 +23,7 @@ const (
 	promptly     = time.Millisecond // the confirm delay of a broker that is not slow
 
 	handlerTimeout   = 15 * time.Second // with keys; only a call that hangs takes that long
-	lowDeliveryLimit = 3                // one redelivery makes a consumer suspect a poison message
+	lowDeliveryLimit = 3                // one redelivery makes a suspect
 )
 
 // Most delays are no whole seconds, so that rounding down makes a message early.
@@ -33,6 +33,7 @@ var retryDelays = [...]time.Duration{1500 * time.Millisecond, 3 * time.Second, 6
 type scenario struct {
 	surroundings
 	features
+	crashes
 
 	version               string
 	confirmDelay          time.Duration
@@ -70,6 +71,7 @@ type plannedMessage struct {
 	keyPanics   int // the key function panics up to this attempt
 
 	hasNewDestination bool
+	kills             bool // its handler ends the process
 }
 
 // A result is how a call of the handler ends.
@@ -117,7 +119,7 @@ type event struct {
 	kind    eventKind
 	gap     time.Duration // since the previous event
 	length  time.Duration // 0 if the kind has none
-	replica int           // of a consumerRestart
+	replica int           // of a consumerRestart or a kill
 	key     string        // of keyEvents
 }
 
@@ -142,6 +144,7 @@ func newScenario(seed int) *scenario {
 	s := newPlainScenario(seed)
 	s.addSurroundings(seed)
 	s.addFeatures(seed)
+	s.addCrashes(seed)
 	return s
 }
 
@@ -329,9 +332,6 @@ func (s *scenario) publishingTime() time.Duration {
 	return s.publishGap * time.Duration((len(s.messages)-s.backlog)/s.batchSize)
 }
 
-// consumerRuns returns how many consumers start in all.
-func (s *scenario) consumerRuns() int { return s.replicas + s.count(stopEvents...) }
-
 func (s *scenario) String() string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "  broker:    %s, stores a message in %v, confirms after %v, %s ladder\n", s.version, s.storeTime, s.confirmDelay, s.ladderType)
@@ -341,6 +341,7 @@ func (s *scenario) String() string {
 	fmt.Fprintf(&text, "  publisher: %d messages, %d every %v, delays up to %v\n", len(s.messages), s.batchSize, s.publishGap, s.maxDelay)
 	fmt.Fprintf(&text, "  programs:  %s\n", s.surroundings.describe())
 	fmt.Fprintf(&text, "  features:  %s\n", s.features.describe())
+	fmt.Fprintf(&text, "  crashes:   %s\n", s.crashes.describe())
 	if s.hasKeys() {
 		fmt.Fprintf(&text, "  keys:      %d, prefetch %d, delivery limit %d, a timeout returns %s\n", len(s.keys), s.prefetch, s.deliveryLimit, s.timeoutResult)
 	}

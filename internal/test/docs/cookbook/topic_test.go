@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -30,7 +29,7 @@ func declareBilling(url string) error {
 	if err := ch.ExchangeDeclare("shop", amqp.ExchangeTopic, true, false, false, false, nil); err != nil {
 		return err
 	}
-	arguments := amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": math.MaxInt32}
+	arguments := amqp.Table{"x-queue-type": "quorum"}
 	if _, err := ch.QueueDeclare("billing", true, false, false, false, arguments); err != nil {
 		return err
 	}

@@ -124,15 +124,19 @@ func TestFaultHandlerTimeoutEndsTheLoop(t *testing.T) {
 }
 
 // TestQueueWithAConsumerTimeout gives a queue a timeout of its own, which old brokers don't know.
+// A call that exceeds the timeout uses an attempt.
 func TestQueueWithAConsumerTimeout(t *testing.T) {
 	t.Parallel()
 	l, url := fixture.Small(t), brokertest.VHost(t)
 	causes := make(chan error, 1)
 	fixture.Start(t, l, ladder.ConsumerConfig{
 		Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Concurrency: 1, QueueArguments: map[string]any{"x-consumer-timeout": 5000},
+		Retry: ladder.FixedSteps{0},
 	}, func(ctx context.Context, d *ladder.Delivery) error {
-		if !d.Redelivered {
+		if d.Attempt == 1 {
 			<-ctx.Done()
+		} else {
+			assert.Contains(t, d.Failure.Reason, "consumer_timeout took the message back")
 		}
 		causes <- context.Cause(ctx)
 		return nil

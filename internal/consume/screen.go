@@ -1,0 +1,182 @@
+package consume
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/poison"
+	"github.com/rabbitladder/ladder/internal/table"
+	"github.com/rabbitladder/ladder/internal/wire"
+)
+
+// This file screens each delivery as soon as it arrives, and follows the verdict of package poison.
+
+// deliveryCount ignores a count on a first delivery, which a publisher must have copied.
+func deliveryCount(raw *amqp.Delivery) int64 {
+	if !raw.Redelivered {
+		return 0
+	}
+	count, _ := table.Integer(raw.Headers["x-delivery-count"])
+	return min(max(count, 0), math.MaxInt32)
+}
+
+// historyOf reads what a delivery tells about its past.
+func historyOf(raw *amqp.Delivery) poison.Message {
+	_, marked := raw.Headers[wire.HeaderSuspect]
+	// A suspect that its queue has given up starts anew in the dead-letter queue.
+	isGivenUp := func(d wire.Death) bool { return d.Reason != "expired" }
+	return poison.Message{
+		Count:   deliveryCount(raw),
+		Suspect: marked && !slices.ContainsFunc(wire.Deaths(raw.Headers), isGivenUp),
+	}
+}
+
+// mark gives a delivery the wire.HeaderSuspect that its copies must have.
+func mark(raw *amqp.Delivery, suspect bool) {
+	if suspect {
+		raw.Headers[wire.HeaderSuspect] = true // the table exists, because it has a mark or a count
+	} else {
+		delete(raw.Headers, wire.HeaderSuspect)
+	}
+}
+
+// screen adds a delivery to the inbox, or settles it without a handler.
+func (c *Subscriber) screen(s *subscription, raw amqp.Delivery) {
+	j := &job{raw: raw, receivedAt: time.Now()}
+	j.raw.Acknowledger = s
+	history := historyOf(&j.raw)
+	if raw.Redelivered || history.Suspect {
+		// The ack must not wait, because a later message may crash the process again.
+		s.acks.markUrgent(raw.DeliveryTag)
+	}
+	if history.Count > 0 {
+		s.inbox.burst.arrive(j.receivedAt)
+	}
+	if err := c.overruns.take(&j.raw); err != nil {
+		mark(&j.raw, false)
+		c.sendAway(s, j, func(m Message) { m.FailAttempt(s.contexts, err) })
+		return
+	}
+	v := c.judge.Decide(s.poison, history, j.receivedAt)
+	mark(&j.raw, v.Suspect)
+	switch v.Action {
+	case poison.Handle:
+		s.inbox.jobs = append(s.inbox.jobs, j)
+		if v.Suspect {
+			s.keepSuspect(j, v)
+		}
+	case poison.SetAside:
+		c.sendAway(s, j, func(m Message) { m.SetAside(s.contexts, v.Delay) })
+	case poison.Fail, poison.DeadLetter:
+		reason := fmt.Errorf("the message seems to kill the process, which has ended at least %d times while it had the message; "+
+			"repair the cause before you replay it", v.Total)
+		c.sendAway(s, j, func(m Message) { m.GiveUp(s.contexts, reason, v.Action == poison.DeadLetter) })
+	}
+}
+
+// keepSuspect follows the verdict on a suspect that is in the inbox.
+func (s *subscription) keepSuspect(j *job, v poison.Verdict) {
+	j.turn = v.Turn
+	j.alone = v.Alone
+	stop := context.AfterFunc(s.contexts.Channel, j.turn.End)
+	j.onSettled = func() {
+		stop()
+		j.turn.End()
+	}
+	if v.Alone { // the scheduler's messages would start beside the suspect
+		s.inbox.jobs = append(s.scheduler.TakeAll(), s.inbox.jobs...)
+	}
+	if v.First {
+		s.inbox.putSuspectsFirst()
+	}
+}
+
+// sendAway calls settle in the background. No handler is called, so the message needs no permit.
+func (c *Subscriber) sendAway(s *subscription, j *job, settle func(Message)) {
+	if deliveryCount(&j.raw) > 0 {
+		j.onSettled = s.inbox.burst.beginLeaving()
+	}
+	c.settleInBackground(s, j, func() { settle(c.receive(&j.raw)) })
+}
+
+// takeSlot waits for a free handler. Meanwhile it screens deliveries, because handlers can hang
+// through many lost connections. If it returns false, the error is the result of dispatch.
+func (c *Subscriber) takeSlot(ctx context.Context, s *subscription) (ok bool, _ error) {
+	for deliveries := s.deliveries; ; {
+		select {
+		case c.handlerSlots <- struct{}{}:
+			return true, nil
+		case raw, open := <-deliveries:
+			if open && s.contexts.Channel.Err() == nil {
+				c.screen(s, raw)
+			} else {
+				deliveries = nil
+			}
+		case <-s.contexts.Channel.Done():
+			return false, s.closeErr
+		case <-ctx.Done():
+			return false, nil
+		}
+	}
+}
+
+// quietPeriod is how long to wait for a delivery before assuming that no more are in flight.
+const quietPeriod = 100 * time.Millisecond
+
+// next returns the next message to handle, or an error if the channel has closed. If it returns
+// neither, ctx has ended, or a cancelled or draining subscription is empty.
+func (c *Subscriber) next(ctx context.Context, s *subscription, wake wakeup) (*job, error) {
+	for deliveries := s.deliveries; ctx.Err() == nil; {
+		if s.contexts.Channel.Err() != nil {
+			return nil, s.closeErr
+		}
+		if j := s.takeNext(); j != nil {
+			return j, nil
+		}
+		var poll, quiet <-chan time.Time
+		switch {
+		case len(s.inbox.jobs) > 0:
+			poll = time.After(quietPeriod / 2)
+		case s.scheduler.Len() > 0:
+		case deliveries == nil:
+			return nil, nil //nolint:nilnil // see above
+		case s.draining && !s.cancelled.Load():
+			quiet = time.After(quietPeriod)
+		}
+		select {
+		case <-wake.changed:
+			return nil, errWoken
+		case <-wake.timeout:
+			return nil, errWoken
+		case <-quiet:
+			return nil, nil //nolint:nilnil // see above
+		case raw, open := <-deliveries:
+			switch {
+			case !open && s.cancelled.Load():
+				deliveries = nil
+			case !open || s.contexts.Channel.Err() != nil:
+				<-s.contexts.Channel.Done()
+			default:
+				c.screen(s, raw)
+			}
+		case <-poll:
+		case <-s.contexts.Channel.Done():
+		case <-ctx.Done():
+		}
+	}
+	return nil, nil //nolint:nilnil // see above
+}
+
+// takeNext returns the received message that may start next, or nil.
+func (s *subscription) takeNext() *job {
+	if j := s.pending; j != nil {
+		s.pending = nil
+		return j
+	}
+	return s.inbox.take(s.runningHandlers.Load() > 0)
+}

@@ -1,0 +1,208 @@
+// Package poison decides what to do with messages that are interrupted again and again. It finds a
+// message that kills the process, and keeps all others from their queue's delivery limit. It does
+// no I/O.
+//
+// A quorum queue counts a crash against every message that the process had received. A message with
+// a high count is therefore replaced by a copy, which has no count, and is marked as a suspect. A
+// process runs one suspect at a time, and the others wait in the ladder. Further crashes thus raise
+// the count of only one suspect, which then runs alone, and fails if the crashes go on.
+//
+// A dying process can still receive other suspects. So no copy inherits a count, and a suspect fails
+// only if several processes in a row have kept it.
+package poison
+
+import (
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// DefaultLimit is RabbitMQ's delivery limit since 4.0.
+	DefaultLimit = 20
+	// suspectCount is the delivery count that makes a suspect, unless the queue's limit is low.
+	suspectCount = 5
+	// fatalCrashes is how many more crashes fail a suspect, unless the queue's limit is low.
+	fatalCrashes = 3
+	// For excusePeriod after a lost channel, a process blames the network for all counts.
+	excusePeriod = 10 * time.Minute
+	// Each suspect that is set aside widens the range of their delays by delayStep, so that they
+	// return one by one.
+	delayStep = 250 * time.Millisecond
+	maxDelay  = 30 * time.Second
+)
+
+// A Queue has the facts about a queue and its consumer that a Judge needs.
+type Queue struct {
+	// Limit is the delivery limit in the queue's arguments, or else DefaultLimit.
+	Limit int64
+	// DeadLetters is true if the queue's owner has chosen Limit, and a dead-letter exchange.
+	DeadLetters bool
+	// Ordered is true if messages must start one at a time, in the order of the queue.
+	Ordered  bool
+	Prefetch int
+}
+
+// ResetCount returns the delivery count from which even a message that is not to blame is replaced
+// by a copy. The count is at most half of DefaultLimit, because a policy can lower the limit.
+func (q Queue) ResetCount() int64 { return max(min(q.Limit, DefaultLimit)/2, 1) }
+
+func (q Queue) suspectCount() int64 { return min(q.ResetCount(), suspectCount) }
+
+func (q Queue) fatalCrashes() int64 {
+	if q.DeadLetters {
+		return max(q.Limit+1-q.suspectCount(), 1) // as many deliveries as the broker would allow
+	}
+	return min(max(q.Limit-1, 1), fatalCrashes)
+}
+
+// maxBlamed returns how many messages can have killed the previous process. They are the first to
+// be delivered again. Without this limit, a whole backlog with high counts would run one by one.
+func (q Queue) maxBlamed() int {
+	if q.Ordered {
+		return 1 // the others have not started, and keep their order
+	}
+	return q.Prefetch
+}
+
+// A Message is what a delivery tells about its past.
+type Message struct {
+	Count   int64 // how often the queue has taken this copy back
+	Suspect bool
+}
+
+// An Action is what happens to a message.
+type Action int
+
+// These are the actions.
+const (
+	Handle     Action = iota // the message goes to its handler
+	SetAside                 // a copy replaces the message, and waits in the ladder
+	Fail                     // the message goes to the failed queue
+	DeadLetter               // the message goes to the dead-letter exchange of its queue
+)
+
+// A Verdict is an action with its arguments.
+type Verdict struct {
+	Action Action
+	// Suspect is for any copy that is made before the message's handler has returned.
+	Suspect bool
+
+	Turn  *Turn         // for Handle, if the message is a suspect
+	First bool          // for Handle: the suspect starts before the other messages
+	Alone bool          // for Handle: no other handler runs beside it
+	Delay time.Duration // for SetAside
+	Total int64         // for Fail and DeadLetter: the least number of the message's interruptions
+}
+
+// A Process is the state that consumers share because one crash ends them all. It is safe for
+// concurrent use.
+type Process struct {
+	mu      sync.Mutex
+	lastCut time.Time
+	turns   []*Turn // of the suspects that the process keeps, by rising count
+}
+
+// RecordCut notes that a consumer has lost its channel, and that the process has survived.
+func (p *Process) RecordCut(now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.lastCut = now
+}
+
+func (p *Process) survivedCut(now time.Time) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return now.Sub(p.lastCut) < excusePeriod
+}
+
+// admit returns a turn for a suspect, or nil if the suspect must leave. A suspect with a higher
+// count than those that the process has may wait for them, so that it keeps its count.
+func (p *Process) admit(count int64) *Turn {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.turns) > 0 && count <= p.turns[len(p.turns)-1].count {
+		return nil
+	}
+	turn := &Turn{process: p, count: count}
+	p.turns = append(p.turns, turn)
+	return turn
+}
+
+// A Turn is a suspect's place in the line of a Process.
+type Turn struct {
+	process *Process
+	count   int64
+}
+
+// HasCome reports whether the suspect is the first in the line.
+func (t *Turn) HasCome() bool {
+	t.process.mu.Lock()
+	defer t.process.mu.Unlock()
+	return slices.Index(t.process.turns, t) == 0
+}
+
+// End must be called when the suspect is settled, or has lost its channel. Further calls do nothing.
+func (t *Turn) End() {
+	t.process.mu.Lock()
+	defer t.process.mu.Unlock()
+	t.process.turns = slices.DeleteFunc(t.process.turns, func(other *Turn) bool { return other == t })
+}
+
+// A Judge decides for the messages of one consumer. It is not safe for concurrent use.
+type Judge struct {
+	Process *Process
+
+	blamed int           // the messages that may have killed an earlier process
+	spread time.Duration // the range of the suspects' delays
+}
+
+// Decide returns the verdict on a message that has just been received.
+func (j *Judge) Decide(q Queue, m Message, now time.Time) Verdict {
+	if !m.Suspect && m.Count < q.suspectCount() {
+		return Verdict{Action: Handle}
+	}
+	// An owner's limit counts lost connections too.
+	excused := !q.DeadLetters && j.Process.survivedCut(now)
+	if m.Suspect {
+		return j.decideSuspect(q, m.Count, excused)
+	}
+	switch {
+	case !excused && j.blamed < q.maxBlamed():
+		j.blamed++
+		return j.setAside()
+	case m.Count >= q.ResetCount():
+		return Verdict{Action: SetAside}
+	default:
+		return Verdict{Action: Handle}
+	}
+}
+
+func (j *Judge) decideSuspect(q Queue, count int64, excused bool) Verdict {
+	interrupted := count > 0
+	if interrupted && excused {
+		return j.setAside() // the next process would take the count for a crash
+	}
+	if interrupted {
+		j.blamed++
+	}
+	switch fatal := count >= q.fatalCrashes(); {
+	case fatal && q.DeadLetters:
+		return Verdict{Action: DeadLetter, Total: q.suspectCount() + count}
+	case fatal:
+		return Verdict{Action: Fail, Total: q.suspectCount() + count}
+	}
+	turn := j.Process.admit(count)
+	if turn == nil {
+		return j.setAside()
+	}
+	// Going first ends the turn sooner, but the crashes would then count against the earlier
+	// messages of an ordered queue.
+	return Verdict{Action: Handle, Suspect: true, Turn: turn, First: interrupted || !q.Ordered, Alone: interrupted}
+}
+
+func (j *Judge) setAside() Verdict {
+	j.spread = min(j.spread+delayStep, maxDelay)
+	return Verdict{Action: SetAside, Suspect: true, Delay: delayStep + rand.N(j.spread)}
+}

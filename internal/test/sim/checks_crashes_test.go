@@ -1,0 +1,93 @@
+package sim_test
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/rabbitladder/ladder"
+)
+
+// This file has the invariants for crashes and delivery counts.
+
+const (
+	// defaultDeliveryLimit stands for RabbitMQ's default, or for a policy that no consumer sees.
+	defaultDeliveryLimit = 20
+	maxCrashes           = 10 // that a single killer can cause
+	firstSuspectCount    = 5  // a message with this count can lose its place
+)
+
+// mayHaveSuspects reports whether messages can reach a count at which consumers set them aside.
+func (s *scenario) mayHaveSuspects() bool {
+	return s.deliveryLimit > 0 || s.killers > 0 || s.initialCount+s.explainedCount() >= firstSuspectCount
+}
+
+// explainedCount returns how often the events can raise a delivery count.
+//
+// Holding back and a rate limit must not raise it. A stop or a pause may raise it once per
+// consumer. So may hanging writes, because an idle consumer then leaves its node.
+func (s *scenario) explainedCount() int {
+	count := s.count(networkCut, brokerRestart, kill) + s.count(takeBackEvents...)
+	count += (s.count(stopEvents...) + s.count(pause, writesHang)) * s.replicas
+	if s.shutdownTimeout > 0 { // at the timeout, a message can pass through two closing subscriptions
+		count += s.count(stopEvents...)
+	}
+	return count
+}
+
+// hasOnlyOneKiller reports whether nothing but a single message interrupts the consumers.
+func (s *scenario) hasOnlyOneKiller() bool {
+	return s.killers == 1 && len(s.events) == 0 && s.initialCount == 0 && s.brokerIsPunctual()
+}
+
+func (c *checker) died(process *client) {
+	c.crashes++
+	c.running[process] = 0
+	for _, m := range c.messages {
+		m.mayRepeat = true
+	}
+	if c.scenario.hasOnlyOneKiller() && c.crashes > maxCrashes {
+		c.history.failf("a single killer has caused %d crashes", c.crashes)
+	}
+}
+
+// checkCount checks a message that has gone back into its queue.
+func (c *checker) checkCount(d *delivery) {
+	s := c.scenario
+	if explained := s.initialCount + s.explainedCount() + c.crashes; d.deliveryCount > explained {
+		c.history.failf("%v has a delivery count of %d, but the events explain only %d", d, d.deliveryCount, explained)
+	}
+	takesCopies := !s.has(nacks, alarm, writesHang, routesFlap, failedQueueFull, failedQueueDelete) && s.confirmDelay == promptly
+	limitIsHidden := s.deliveryLimit > 0 && s.passive
+	if takesCopies && !limitIsHidden && d.deliveryCount > cmp.Or(s.deliveryLimit, defaultDeliveryLimit) {
+		c.lostOrEarlyf("%v has exceeded the delivery limit", d)
+	}
+}
+
+// failedAsKiller reports whether a copy is meant for the failed queue because of crashes.
+func failedAsKiller(m message) bool {
+	reason, _ := m.header.headers[ladder.HeaderFailureReason].(string)
+	return strings.Contains(reason, "seems to kill the process")
+}
+
+// checkKiller checks a message that has reached the failed queue because of crashes.
+func (c *checker) checkKiller(name string) {
+	s := c.scenario
+	// A stop that times out is like a kill. And under a low limit, the broker would have deleted a
+	// message after a few cuts.
+	looksLikeCrash := s.mayDie() || s.shutdownTimeout > 0 || s.deliveryLimit > 0
+	switch {
+	case s.planned(name).kills:
+	case s.hasOnlyOneKiller():
+		c.history.failf("%s has failed as the neighbour of a killer", name)
+	case !looksLikeCrash:
+		c.history.failf("%s has failed as a killer, although no process has died", name)
+	}
+}
+
+// checkKeepsItsPlace checks a message that was replaced by a copy without a call.
+func (c *checker) checkKeepsItsPlace(d *deliveryState) {
+	s := c.scenario
+	if c.isOrdered(d) && s.hasOnlyOneKiller() && len(s.variants) == 0 && !s.planned(d.body).kills && !c.outlives(d.body, 0) {
+		c.history.failf("%v has lost its place behind a killer", d)
+	}
+}

@@ -1,0 +1,80 @@
+package ladder
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/rabbitladder/ladder/internal/consume"
+	"github.com/rabbitladder/ladder/internal/pattern"
+	"github.com/rabbitladder/ladder/internal/wire"
+)
+
+// This file settles messages whose calls were interrupted again and again. Package poison decides.
+// None of it calls the user's code for a message, because even ConsumerConfig.Key can be what kills
+// the process.
+
+const logSetAside = "ladder: message was interrupted repeatedly, and is replaced by a copy"
+
+// isSuspect reports whether the message may be killing the process.
+func (r *receivedMessage) isSuspect() bool {
+	_, marked := r.raw.Headers[wire.HeaderSuspect]
+	return marked
+}
+
+// SetAside replaces the message by a copy, which is due after the delay.
+func (r *receivedMessage) SetAside(lifetimes consume.Lifetimes, delay time.Duration) {
+	w, d := r.worker, r.delivery
+	now := time.Now()
+	if shorter := w.withinHalfOfAge(d, delay); shorter > 0 { // a message that is too old must not spin
+		delay = shorter
+	}
+	v := w.withDelayOfAtLeast(decision{deferred: wasDeferred(d)}, delay)
+	if !waitedForHeldKey(d) {
+		v.busySince = cmp.Or(r.lateFrom(), now)
+	}
+	if r.raw.Redelivered {
+		w.logger.Warn(logSetAside, "queue", d.Queue, "message_id", d.MessageId, "suspect", r.isSuspect())
+	}
+	err := w.checkUnkeyed(r)
+	if err == nil {
+		if refusal := w.replaceByCopy(lifetimes, r, v, now, func() {}); refusal != nil {
+			err = Permanent(fmt.Errorf("the message was interrupted repeatedly, and cannot wait in the ladder: %w", refusal))
+		}
+	}
+	w.refuse(lifetimes, r, err)
+}
+
+// FailAttempt uses an attempt for an earlier call, which has lost the message.
+func (r *receivedMessage) FailAttempt(lifetimes consume.Lifetimes, err error) {
+	if r.worker.config.Key != nil {
+		r.Key() // it has returned for this message before
+	}
+	r.worker.refuse(lifetimes, r, cmp.Or(r.worker.check(r), err))
+}
+
+// GiveUp removes a message that kills the process from its queue.
+func (r *receivedMessage) GiveUp(lifetimes consume.Lifetimes, reason error, deadLetter bool) {
+	w, d := r.worker, r.delivery
+	if !deadLetter || w.mayLoseDeadLetter(r) {
+		w.refuse(lifetimes, r, Permanent(reason))
+		return
+	}
+	w.logger.Error("ladder: message has reached the queue's delivery limit, and goes to its dead-letter exchange",
+		"queue", d.Queue, "message_id", d.MessageId)
+	_ = d.Reject(false) // if this fails, the message is delivered again
+}
+
+// mayLoseDeadLetter reports whether the queue dead-letters messages with their own routing keys,
+// and this copy could not carry the keys of its original through the ladder.
+func (w *worker) mayLoseDeadLetter(r *receivedMessage) bool {
+	if !w.deadLettersByKey.Load() || !r.origin.Routed {
+		return false
+	}
+	isLost := func(key string) bool {
+		c := w.ladder.config
+		return !w.ladder.format.exactBindings || !pattern.BypassesLadderUpToHour(key, c.Levels, c.Unit)
+	}
+	return isLost(r.origin.RoutingKey) || slices.ContainsFunc(r.origin.CC, isLost)
+}
