@@ -12,8 +12,6 @@ import (
 )
 
 const (
-	defaultTimeout = 30 * time.Second
-
 	// minQuotaWait makes the consumer hold back at the first refusal. Without a wait, it would hold
 	// back at the fifth, and five messages would lose an attempt.
 	minQuotaWait = time.Second
@@ -27,10 +25,13 @@ const (
 // Do is like client.Do, but it returns a response only if the status is 2xx. Close that response's
 // body as usual.
 //
-// Pass a client like the example's. A nil client stands for one with [http.DefaultTransport] and a
-// timeout of 30 seconds. That transport goes on using a dead HTTP/2 connection, so the consumer can
-// hold back while the server is healthy. Don't use a client that retries. Such a client turns a
-// series of 500s into an error without a status, which Do takes for an outage.
+// A nil client stands for one with a timeout of 30 seconds. Its transport is a copy of
+// [http.DefaultTransport], made at the first use, with pings that notice a dead HTTP/2 connection
+// within 30 seconds. While the program has replaced that variable, as HTTP mocks do, Do uses the
+// replacement as it is. Do never uses [http.DefaultClient].
+//
+// If you pass a client, give it pings like the example's. Don't use a client that retries. Such a
+// client turns a series of 500s into an error without a status, which Do takes for an outage.
 //
 // A handler can return Do's error as it is:
 //
@@ -79,7 +80,7 @@ func Do(client *http.Client, request *http.Request) (*http.Response, error) {
 		return nil, errors.New("ladder: the HTTP request is nil")
 	}
 	if client == nil {
-		client = &http.Client{Timeout: defaultTimeout}
+		client = defaults.clientFor(request.URL)
 	}
 	response, target, err := send(client, request)
 	if err != nil {

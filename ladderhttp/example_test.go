@@ -21,8 +21,8 @@ func ExampleDo() {
 	}))
 	defer api.Close()
 
-	// Unlike a nil client, this one notices a dead HTTP/2 connection, and keeps an idle connection
-	// for each of a consumer's ten handlers.
+	// This client notices a dead HTTP/2 connection, and keeps an idle connection for each of a
+	// consumer's ten handlers.
 	transport := &http.Transport{
 		DialContext:         (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
 		ForceAttemptHTTP2:   true,
