@@ -19,7 +19,7 @@ type builder struct {
 	ladder      *Ladder
 	maxBytes    int
 	observer    Observer // or nil
-	passive     bool
+	ladderSetup ladderSetup
 	exchange    string          // PublisherConfig.Exchange
 	setup       confirm.Setup   // for that exchange
 	prober      *holding.Prober // or nil
@@ -29,9 +29,9 @@ type builder struct {
 // setupFor returns the setup of messages for a user's exchange, or for destinations if it is "".
 func (p *builder) setupFor(exchange string) confirm.Setup {
 	if exchange == "" {
-		return ladderSetup{p.ladder, p.passive}
+		return p.ladderSetup
 	}
-	return exchangeSetup{ladderSetup{p.ladder, p.passive}, exchange}
+	return exchangeSetup{p.ladderSetup, exchange}
 }
 
 func (p *builder) build(ctx context.Context, m Message, opts []PublishOption) *outgoing {

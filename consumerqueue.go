@@ -91,7 +91,7 @@ func (c *Consumer) bind(ctx context.Context, on *session.Session) error {
 	began := time.Now()
 	err := c.binder.Bind(ctx, on, c.config.Destinations)
 	if errors.Is(err, ErrTopologyMissing) {
-		if err = on.SetUpAgain(ctx, ladderSetup{ladder: c.ladder}, began, err); err == nil {
+		if err = on.SetUpAgain(ctx, c.worker.publisher.builder.ladderSetup, began, err); err == nil {
 			err = c.binder.Bind(ctx, on, c.config.Destinations)
 		}
 	}
