@@ -285,6 +285,9 @@ func (s entrySetup) SetUp(ctx context.Context, on *session.Session) error {
 	return nil
 }
 
+// Owner implements session.OwnedSetup.
+func (s entrySetup) Owner() context.Context { return s.binder.lifetime }
+
 // Needs returns no prerequisite, so that a missing ladder is not declared just for an entry queue.
 func (entrySetup) Needs() session.Setup { return nil }
 

@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -17,6 +18,14 @@ type Setup interface {
 	// Needs returns the setup that must run first, or nil. Whenever that prerequisite is repeated,
 	// the setup that needs it must be repeated too.
 	Needs() Setup
+}
+
+// An OwnedSetup is a Setup that only one consumer uses. The session, which can outlive many
+// consumers, forgets such a setup some time after the consumer has stopped.
+type OwnedSetup interface {
+	Setup
+	// Owner returns a context that ends when the consumer has stopped.
+	Owner() context.Context
 }
 
 // HelpKey is the key of the log attribute that suggests a shell command to the operator.
@@ -125,12 +134,18 @@ func (s *Session) ensureSetupRun(setup Setup, missingAt time.Time, missingErr er
 	r := &setupRun{startedAt: time.Now(), done: make(chan struct{})}
 	if last == nil {
 		r.mayBeLazy = missingErr == nil && setup.Needs() == nil
+		maps.DeleteFunc(s.setups, isAbandoned) // only a new setup makes the map grow
 	} else {
 		r.rechecks = last.rechecks
 	}
 	s.setups[setup] = r
 	go s.runSetup(setup, r, missingAt, missingErr)
 	return r
+}
+
+func isAbandoned(setup Setup, _ *setupRun) bool {
+	owned, ok := setup.(OwnedSetup)
+	return ok && owned.Owner().Err() != nil
 }
 
 // needsRerun must be called with setupMu held.

@@ -1,11 +1,15 @@
 package sim_test
 
 import (
+	"context"
 	"runtime"
 	"slices"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+	"unsafe"
 	"weak"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -90,4 +94,45 @@ func TestPublishersOfRequestsReconnectAnExchange(t *testing.T) {
 		publishOnce(s.t, s.ladder.Config(), to)
 		assert.False(s.t, isConnected(false), "not each request writes to the broker's metadata")
 	})
+}
+
+// Each setup of a consumer has a queue's name, so the memory of that name shows what is kept.
+func TestConsumerOfARequestIsFreed(t *testing.T) {
+	t.Parallel()
+	for _, arguments := range []amqp.Table{nil, {"x-expires": 60_000}} {
+		withNeighbour(t, func(s workSite) {
+			s.config.QueueArguments = arguments
+			s.config.Retry = ladder.ExponentialBackoff{Initial: time.Second, MaxAttempts: 2}
+			var names []weak.Pointer[byte]
+			for range requestCount {
+				config := s.config
+				config.Queue = withOwnMemory(workQueue)
+				config.FailedQueue = withOwnMemory(ladder.FailedQueue(workQueue))
+				names = append(names, weak.Make(unsafe.StringData(config.Queue)), weak.Make(unsafe.StringData(config.FailedQueue)))
+				s.failOneMessage(config)
+			}
+			assert.LessOrEqual(s.t, countAlive(names), 4, "the names of the last consumer, and maybe the first")
+		})
+	}
+}
+
+// withOwnMemory returns a copy of name that is too large to share an allocation with other values.
+func withOwnMemory(name string) string { return strings.Repeat(name, 16)[:len(name)] }
+
+// failOneMessage runs a consumer until it has retried a message, and moved it to the failed queue.
+func (s workSite) failOneMessage(config ladder.ConsumerConfig) {
+	c, err := ladder.NewConsumer(s.ladder, config)
+	require.NoError(s.t, err)
+	ctx, cancel := context.WithTimeout(s.t.Context(), 10*time.Second)
+	defer cancel()
+	go func() {
+		<-c.Ready()
+		assert.NoError(s.t, s.publisher.Publish(ctx, workQueue, anyMessage))
+	}()
+	var attempts atomic.Int32
+	require.NoError(s.t, c.Run(ctx, func(context.Context, *ladder.Delivery) error {
+		attempts.Add(1)
+		return errHandler
+	}))
+	require.EqualValues(s.t, 2, attempts.Load())
 }
