@@ -12,10 +12,10 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// When a message exceeds the broker's consumer_timeout, the broker takes all messages back. The
-// message of a handler that is always too slow would be repeated forever, and can't be replaced by
-// a retry any more. The consumer therefore remembers the message, and fails its attempt when the
-// message comes back.
+// When a message exceeds the broker's consumer_timeout, the broker takes all messages back, so the
+// consumer can no longer replace that message by a retry. If its handler is always too slow, the
+// message would be repeated forever. The consumer therefore remembers the message, and fails its
+// attempt when the message comes back.
 
 const (
 	// minConsumerTimeout is the lowest consumer_timeout that RabbitMQ supports.

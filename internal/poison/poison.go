@@ -7,8 +7,8 @@
 // process runs one suspect at a time, and the others wait in the ladder. Further crashes thus raise
 // the count of only one suspect, which then runs alone, and fails if the crashes go on.
 //
-// A dying process can still receive other suspects. So no copy inherits a count, and a suspect fails
-// only if several processes in a row have kept it.
+// A dying process can still receive other suspects, whose counts then rise too. A copy therefore
+// starts without a count, and a suspect fails only if several processes in a row have kept it.
 package poison
 
 import (
@@ -25,7 +25,7 @@ const (
 	suspectCount = 5
 	// fatalCrashes is how many more crashes fail a suspect, unless the queue's limit is low.
 	fatalCrashes = 3
-	// For excusePeriod after a lost channel, a process blames the network for all counts.
+	// For excusePeriod after it has lost a channel, a process takes no delivery count for a crash.
 	excusePeriod = 10 * time.Minute
 	// Each suspect that is set aside widens the range of their delays by delayStep, so that they
 	// return one by one.
@@ -86,7 +86,7 @@ const (
 // A Verdict is an action with its arguments.
 type Verdict struct {
 	Action Action
-	// Suspect is for any copy that is made before the message's handler has returned.
+	// Suspect says whether a copy is a suspect, if it is made before the handler has returned.
 	Suspect bool
 
 	Turn  *Turn         // for Handle, if the message is a suspect
