@@ -103,12 +103,9 @@ func (c *handlerCall) nackErr() error {
 // resultOfNil returns the result of a call whose handler has returned nil.
 func (c *handlerCall) resultOfNil() error {
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	c.returnedNil = true
-	if c.requested == settleNack {
-		return errNacked
-	}
-	return nil
+	c.mu.Unlock()
+	return c.nackErr()
 }
 
 // attributes names the message in a line of the log.

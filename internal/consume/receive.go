@@ -81,5 +81,5 @@ func (s *subscription) takeNext() *job {
 		s.pending = nil
 		return j
 	}
-	return s.inbox.take(s.runningHandlers.Load() > 0)
+	return s.inbox.take(s.handlers.len() > 0)
 }

@@ -51,5 +51,4 @@ func (s *Slot) endHandler() {
 	s.began = time.Time{}
 	s.permit.Release()
 	s.subscription.handlers.remove(s.job)
-	s.subscription.runningHandlers.Add(-1)
 }

@@ -14,8 +14,9 @@ import (
 func takeSlot(s *subscription) (*Slot, chan struct{}) {
 	slots := make(chan struct{}, 1)
 	slots <- struct{}{}
-	s.runningHandlers.Add(1)
-	return &Slot{slots: slots, subscription: s, job: &job{raw: amqp.Delivery{DeliveryTag: 1}}, began: time.Now()}, slots
+	j := &job{raw: amqp.Delivery{DeliveryTag: 1}}
+	s.handlers.add(j, time.Now())
+	return &Slot{slots: slots, subscription: s, job: j, began: time.Now()}, slots
 }
 
 func TestSlowHandlerSendsItsAckBeforeTheNextOneStarts(t *testing.T) {
@@ -31,7 +32,7 @@ func TestSlowHandlerSendsItsAckBeforeTheNextOneStarts(t *testing.T) {
 		assert.Empty(t, slots)
 
 		slot.Release()
-		assert.Zero(t, s.runningHandlers.Load(), "a second release does nothing")
+		assert.Zero(t, s.handlers.len(), "a second release does nothing")
 	})
 }
 

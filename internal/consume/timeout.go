@@ -66,6 +66,12 @@ func (h *handlerSet) remove(j *job) {
 	delete(h.began, j)
 }
 
+func (h *handlerSet) len() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.began)
+}
+
 func (h *handlerSet) all() map[*job]time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()
