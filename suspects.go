@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
+
 	"github.com/rabbitladder/ladder/internal/consume"
 	"github.com/rabbitladder/ladder/internal/pattern"
 	"github.com/rabbitladder/ladder/internal/wire"
@@ -57,24 +59,33 @@ func (r *receivedMessage) FailAttempt(lifetimes consume.Lifetimes, err error) {
 // GiveUp removes a message that kills the process from its queue.
 func (r *receivedMessage) GiveUp(lifetimes consume.Lifetimes, reason error, deadLetter bool) {
 	w, d := r.worker, r.delivery
-	if !deadLetter || w.mayLoseDeadLetter(r) {
+	switch {
+	case !deadLetter:
 		w.refuse(lifetimes, r, Permanent(reason))
-		return
+	case w.mayLoseDeadLetter(r): // the failed queue gets a copy first
+		d.Acknowledger = rejectingAcknowledger{d.Acknowledger}
+		w.refuse(lifetimes, r, Permanent(reason))
+	default:
+		w.logger.Error("ladder: message has reached the queue's delivery limit, and goes to its dead-letter exchange",
+			"queue", d.Queue, "message_id", d.MessageId)
+		_ = d.Reject(false) // if this fails, the message is delivered again
 	}
-	w.logger.Error("ladder: message has reached the queue's delivery limit, and goes to its dead-letter exchange",
-		"queue", d.Queue, "message_id", d.MessageId)
-	_ = d.Reject(false) // if this fails, the message is delivered again
 }
+
+// A rejectingAcknowledger dead-letters a message instead of acknowledging it.
+type rejectingAcknowledger struct{ amqp.Acknowledger }
+
+func (a rejectingAcknowledger) Ack(tag uint64, _ bool) error { return a.Reject(tag, false) }
 
 // mayLoseDeadLetter reports whether the queue dead-letters messages with their own routing keys,
 // and this copy could not carry the keys of its original through the ladder.
 func (w *worker) mayLoseDeadLetter(r *receivedMessage) bool {
-	if !w.deadLettersByKey.Load() || !r.origin.Routed {
+	if !w.deadLettersByKey.Load() {
 		return false
 	}
 	isLost := func(key string) bool {
 		c := w.ladder.config
 		return !w.ladder.format.exactBindings || !pattern.BypassesLadderUpToHour(key, c.Levels, c.Unit)
 	}
-	return isLost(r.origin.RoutingKey) || slices.ContainsFunc(r.origin.CC, isLost)
+	return !r.origin.Routed || isLost(r.origin.RoutingKey) || slices.ContainsFunc(r.origin.CC, isLost)
 }

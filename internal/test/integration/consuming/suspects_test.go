@@ -53,6 +53,14 @@ func newCrashingService(t *testing.T, routingKey string, arguments amqp.Table) *
 	return s
 }
 
+// bindDeadLetters declares the queue "dead".
+func (s *crashingService) bindDeadLetters(exchange, key string) {
+	s.t.Helper()
+	_, err := s.channel.QueueDeclare("dead", true, false, false, false, nil)
+	require.NoError(s.t, err)
+	require.NoError(s.t, s.channel.QueueBind("dead", key, exchange, false, nil))
+}
+
 func (s *crashingService) handle(ctx context.Context, d *ladder.Delivery) error {
 	assert.NotContains(s.t, d.Headers, wire.HeaderSuspect)
 	assert.Equal(s.t, 1, d.Attempt)
@@ -142,14 +150,19 @@ func TestMessageThatKillsMeetsTheLimitOfItsQueue(t *testing.T) {
 		assert.Equal(t, limit+1, s.superviseUntilIn("work.failed"))
 		s.replay()
 	})
+	t.Run("by a lost key into a fanout exchange", func(t *testing.T) {
+		t.Parallel()
+		s := newCrashingService(t, "order.*", amqp.Table{"x-delivery-limit": limit, "x-dead-letter-exchange": "amq.fanout"})
+		s.bindDeadLetters("amq.fanout", "")
+		assert.Equal(t, limit+1, s.superviseUntilIn("dead"))
+		fixture.WaitForCount(t, s.url, "work.failed", 1)
+	})
 	// A copy can't carry a key with the word "*" through the ladder, so no dead letter would arrive.
 	for key, queue := range map[string]string{"order.paid": "dead", "order.*": "work.failed"} {
 		t.Run(fmt.Sprint("by the key ", key), func(t *testing.T) {
 			t.Parallel()
 			s := newCrashingService(t, key, amqp.Table{"x-delivery-limit": limit, "x-dead-letter-exchange": "amq.direct"})
-			_, err := s.channel.QueueDeclare("dead", true, false, false, false, nil)
-			require.NoError(t, err)
-			require.NoError(t, s.channel.QueueBind("dead", key, "amq.direct", false, nil))
+			s.bindDeadLetters("amq.direct", key)
 			assert.Equal(t, limit+1, s.superviseUntilIn(queue))
 			assert.Equal(t, killer, fixture.FailedMessages(t, s.ladder, s.url, queue, 1)[0].MessageId)
 		})
@@ -165,10 +178,10 @@ func TestCutsFailNoMessage(t *testing.T) {
 	config := ladder.ConsumerConfig{Connection: fixture.ConnectionTo(through), Queue: "work"}
 	for range 2 * limit {
 		var mu sync.Mutex
-		running := map[string]context.Context{}
+		running := map[string]<-chan struct{}{}
 		stop := fixture.Start(t, s.ladder, config, func(ctx context.Context, d *ladder.Delivery) error {
 			mu.Lock()
-			running[d.MessageId] = ctx
+			running[d.MessageId] = ctx.Done()
 			mu.Unlock()
 			<-ctx.Done()
 			return ctx.Err()
@@ -179,11 +192,11 @@ func TestCutsFailNoMessage(t *testing.T) {
 			return len(running) == len(goodMessages)+1
 		}, testwait.Limit, 10*time.Millisecond)
 		mu.Lock()
-		handling := running[killer]
+		handlerEnds := running[killer]
 		mu.Unlock()
 		proxy.Refuse()
 		proxy.Cut()
-		<-handling.Done()
+		<-handlerEnds
 		require.NoError(t, stop())
 		proxy.Pass()
 	}
