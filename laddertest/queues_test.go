@@ -121,6 +121,7 @@ func TestConsumerOfAFailedQueueHasItsOwnAttempts(t *testing.T) {
 		require.Equal(t, []int{1, 1, 2, 2, 3, 3}, attempts)
 		assert.EqualValues(t, 3, seen[0].Headers[ladder.HeaderAttempt])
 		assert.Equal(t, errDown.Error(), seen[1].Failure.Reason)
+		assert.Equal(t, seen[2].Failure.Last, seen[2].Failure.First, "the first failure in this queue")
 		failed := b.Failed("mails.failed")
 		require.Len(t, failed, 1)
 		assert.Equal(t, 3, failed[0].Attempt)
