@@ -95,7 +95,7 @@ func getWithNilClient(t *testing.T, url string, limit time.Duration) error {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
 	require.NoError(t, err)
 	response, err := Do(nil, request)
 	if err != nil {
@@ -106,6 +106,7 @@ func getWithNilClient(t *testing.T, url string, limit time.Duration) error {
 
 func TestNilClientLeavesADeadConnection(t *testing.T) {
 	withAPI(t, 0, func(t *testing.T, b *balancer, transport *http.Transport) {
+		t.Helper()
 		require.NoError(t, getWithNilClient(t, apiURL, time.Second))
 		synctest.Wait()
 		b.dead.Store(b.opened.Load())
@@ -119,6 +120,7 @@ func TestNilClientLeavesADeadConnection(t *testing.T) {
 
 func TestPingsAreRareAndEndWithAnIdleConnection(t *testing.T) {
 	withAPI(t, 29*time.Second, func(t *testing.T, b *balancer, transport *http.Transport) {
+		t.Helper()
 		for range 3 {
 			require.NoError(t, getWithNilClient(t, apiURL, time.Minute), "a slow server is not dead")
 		}
@@ -134,6 +136,7 @@ func TestPingsAreRareAndEndWithAnIdleConnection(t *testing.T) {
 
 func TestNilClientFollowsAReplacedTransport(t *testing.T) {
 	withAPI(t, 0, func(t *testing.T, b *balancer, transport *http.Transport) {
+		t.Helper()
 		files := http.NewFileTransportFS(fstest.MapFS{"mocked": {}})
 		standard := new(http.Transport)
 		standard.RegisterProtocol("https", files)
@@ -149,6 +152,7 @@ func TestNilClientFollowsAReplacedTransport(t *testing.T) {
 
 func TestNilClientKeepsTheProgramsSettings(t *testing.T) {
 	withAPI(t, 0, func(t *testing.T, _ *balancer, transport *http.Transport) {
+		t.Helper()
 		transport.HTTP2 = &http.HTTP2Config{SendPingTimeout: 5 * time.Minute, MaxReadFrameSize: 1 << 20}
 		transport.RegisterProtocol("file", http.NewFileTransportFS(fstest.MapFS{"invoice": {}}))
 		require.NoError(t, getWithNilClient(t, "file:///invoice", time.Second))

@@ -315,6 +315,7 @@ func TestLateMessagesAreLoggedAgainAfterTheBacklog(t *testing.T) {
 func TestWaitWithoutAnErrorFailsTheMessage(t *testing.T) {
 	t.Parallel()
 	run(t, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
 		calls := 0
 		b.Consume(ladder.ConsumerConfig{Queue: "work", Destinations: []string{"work"}}, func(context.Context, *ladder.Delivery) error {
 			calls++

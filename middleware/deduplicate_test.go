@@ -189,7 +189,8 @@ func TestDeduplicateDoesNotRecordANackedMessage(t *testing.T) {
 		calls := 0
 		handler := middleware.Deduplicate(&claimer, nil)(func(_ context.Context, d *ladder.Delivery) error {
 			defer func() { _ = d.Nack(false, true) }()
-			if calls++; calls == 1 {
+			calls++
+			if calls == 1 {
 				return nil
 			}
 			return d.Ack(false)

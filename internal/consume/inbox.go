@@ -52,7 +52,7 @@ type inbox struct {
 func (in *inbox) putSuspectsFirst() {
 	isSuspect := func(j *job) bool { return j.turn != nil }
 	suspects := slices.DeleteFunc(slices.Clone(in.jobs), func(j *job) bool { return !isSuspect(j) })
-	in.jobs = append(suspects, slices.DeleteFunc(in.jobs, isSuspect)...)
+	in.jobs = slices.Concat(suspects, slices.DeleteFunc(in.jobs, isSuspect))
 }
 
 // take removes the next job. It returns nil if there is none, or if the job must wait.

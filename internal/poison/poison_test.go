@@ -51,8 +51,11 @@ func TestVerdicts(t *testing.T) {
 		"three crashes":  {queue: plain, steps: []step{{suspect(2), "runs alone"}, {suspect(3), "fails"}}},
 		"a higher count": {queue: plain, steps: []step{{suspect(1), "runs alone"}, {suspect(1), "waits as a suspect"}, {suspect(2), "runs alone"}}},
 		"a long backlog": {queue: plain, steps: []step{
-			{counted(5), "waits as a suspect"}, {counted(5), "waits as a suspect"}, {counted(5), "waits as a suspect"},
-			{counted(9), "runs"}, {counted(10), "is copied"},
+			{counted(5), "waits as a suspect"},
+			{counted(5), "waits as a suspect"},
+			{counted(5), "waits as a suspect"},
+			{counted(9), "runs"},
+			{counted(10), "is copied"},
 		}},
 		"after a cut": {queue: plain, sinceCut: 9 * time.Minute, steps: []step{
 			{counted(9), "runs"}, {counted(10), "is copied"}, {suspect(3), "waits as a suspect"},
