@@ -27,7 +27,7 @@ func deliveryCount(raw *amqp.Delivery) int64 {
 
 // historyOf reads what a delivery tells about its past.
 func historyOf(raw *amqp.Delivery) poison.Message {
-	_, marked := raw.Headers[wire.HeaderSuspect]
+	marked := raw.Headers[wire.HeaderSuspect] == true
 	// A suspect that its queue has given up starts anew in the dead-letter queue.
 	isGivenUp := func(d wire.Death) bool { return d.Reason != "expired" }
 	return poison.Message{
@@ -73,10 +73,23 @@ func (c *Subscriber) screen(s *subscription, raw amqp.Delivery) {
 	case poison.SetAside:
 		c.sendAway(s, j, func(m Message) { m.SetAside(s.contexts, v.Delay) })
 	case poison.Fail, poison.DeadLetter:
-		reason := fmt.Errorf("the message seems to kill the process, which has ended at least %d times while it had the message; "+
-			"repair the cause before you replay it", v.Total)
-		c.sendAway(s, j, func(m Message) { m.GiveUp(s.contexts, reason, v.Action == poison.DeadLetter) })
+		c.sendAway(s, j, func(m Message) { s.giveUp(m, v) })
 	}
+}
+
+// neighbourWait is how long the messages take to arrive that were requeued together with another.
+const neighbourWait = 500 * time.Millisecond
+
+// giveUp follows a verdict that ends a suspect's way, unless the suspect's neighbours overturn it.
+func (s *subscription) giveUp(m Message, v poison.Verdict) {
+	time.Sleep(neighbourWait)
+	if v.Withdrawn.Load() {
+		m.SetAside(s.contexts, 0)
+		return
+	}
+	reason := fmt.Errorf("the message seems to kill the process, which has ended at least %d times while it had the message; "+
+		"repair the cause before you replay it", v.Total)
+	m.GiveUp(s.contexts, reason, v.Action == poison.DeadLetter)
 }
 
 // keepSuspect follows the verdict on a suspect that is in the inbox.

@@ -62,6 +62,8 @@ func (m screenedMessage) SetAside(Lifetimes, time.Duration) {
 	time.Sleep(copyTime)
 }
 
+func (m screenedMessage) GiveUp(Lifetimes, error, bool) { m.record("fails") }
+
 func newScreening(ctx context.Context, byKey bool) *screening {
 	const concurrency, prefetch = 3, 30
 	c := &screening{deliveries: make(chan amqp.Delivery, prefetch), began: time.Now(), fates: map[string]string{}}
@@ -153,6 +155,20 @@ func TestNoHandlerStartsUntilTheOtherSuspectsHaveLeft(t *testing.T) {
 		c.deliver("second suspect", 0, suspectHeaders())
 		time.Sleep(3 * time.Minute)
 		c.deliver("third suspect", 0, suspectHeaders())
+	}))
+}
+
+func TestOnlyALoneSuspectFailsByItsCount(t *testing.T) {
+	t.Parallel()
+	assert.Equal(t, map[string]string{
+		"read":     "is copied after 0s",
+		"read too": "is copied after 0s",
+		"killer":   "fails after 1h0m0s",
+	}, screenAll(t, false, func(c *screening) {
+		c.deliver("read", 3, suspectHeaders())
+		c.deliver("read too", 3, suspectHeaders())
+		time.Sleep(time.Hour)
+		c.deliver("killer", 3, suspectHeaders())
 	}))
 }
 

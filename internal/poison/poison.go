@@ -15,6 +15,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -93,7 +94,11 @@ type Verdict struct {
 	First bool          // for Handle: the suspect starts before the other messages
 	Alone bool          // for Handle: no other handler runs beside it
 	Delay time.Duration // for SetAside
-	Total int64         // for Fail and DeadLetter: the least number of the message's interruptions
+
+	// Withdrawn is for Fail and DeadLetter. If it is set while the neighbours of the message arrive,
+	// the message is set aside instead.
+	Withdrawn *atomic.Bool
+	Total     int64 // for Fail and DeadLetter: the least number of the message's interruptions
 }
 
 // A Process is the state that consumers share because one crash ends them all. It is safe for
@@ -156,6 +161,9 @@ type Judge struct {
 
 	blamed int           // the messages that may have killed an earlier process
 	spread time.Duration // the range of the suspects' delays
+
+	lastFatalAt time.Time    // when a suspect last came with a fatal count
+	withdrawn   *atomic.Bool // of the last verdict on such a suspect
 }
 
 // Decide returns the verdict on a message that has just been received.
@@ -166,7 +174,7 @@ func (j *Judge) Decide(q Queue, m Message, now time.Time) Verdict {
 	// An owner's limit counts lost connections too.
 	excused := !q.DeadLetters && j.Process.survivedCut(now)
 	if m.Suspect {
-		return j.decideSuspect(q, m.Count, excused)
+		return j.decideSuspect(q, m.Count, excused, now)
 	}
 	switch {
 	case !excused && j.blamed < q.maxBlamed():
@@ -179,7 +187,7 @@ func (j *Judge) Decide(q Queue, m Message, now time.Time) Verdict {
 	}
 }
 
-func (j *Judge) decideSuspect(q Queue, count int64, excused bool) Verdict {
+func (j *Judge) decideSuspect(q Queue, count int64, excused bool, now time.Time) Verdict {
 	interrupted := count > 0
 	if interrupted && excused {
 		return j.setAside() // the next process would take the count for a crash
@@ -187,11 +195,8 @@ func (j *Judge) decideSuspect(q Queue, count int64, excused bool) Verdict {
 	if interrupted {
 		j.blamed++
 	}
-	switch fatal := count >= q.fatalCrashes(); {
-	case fatal && q.DeadLetters:
-		return Verdict{Action: DeadLetter, Total: q.suspectCount() + count}
-	case fatal:
-		return Verdict{Action: Fail, Total: q.suspectCount() + count}
+	if count >= q.fatalCrashes() {
+		return j.decideFatal(q, count, now)
 	}
 	turn := j.Process.admit(count)
 	if turn == nil {
@@ -201,6 +206,25 @@ func (j *Judge) decideSuspect(q Queue, count int64, excused bool) Verdict {
 	// messages of an ordered queue.
 	return Verdict{Action: Handle, Suspect: true, Turn: turn, First: interrupted || !q.Ordered, Alone: interrupted}
 }
+
+// decideFatal gives up a suspect, unless others have such a count too. Crashes take only one suspect
+// that far, so another program must then have read them all, and put them back.
+func (j *Judge) decideFatal(q Queue, count int64, now time.Time) Verdict {
+	hasCompany := j.sawFatalCount(now)
+	j.lastFatalAt = now
+	if hasCompany {
+		j.withdrawn.Store(true)
+		return j.setAside()
+	}
+	j.withdrawn = new(atomic.Bool)
+	v := Verdict{Action: Fail, Suspect: true, Withdrawn: j.withdrawn, Total: q.suspectCount() + count}
+	if q.DeadLetters {
+		v.Action = DeadLetter
+	}
+	return v
+}
+
+func (j *Judge) sawFatalCount(now time.Time) bool { return now.Sub(j.lastFatalAt) < excusePeriod }
 
 func (j *Judge) setAside() Verdict {
 	j.spread = min(j.spread+delayStep, maxDelay)
