@@ -16,7 +16,7 @@ type job struct {
 	receivedAt time.Time
 	message    Message // nil without customer keys, so that each handler's goroutine parses its own message
 
-	turn      *poison.Turn // nil unless the message is a suspect
+	turn      *poison.Turn // nil unless the message is a suspect that must take turns
 	alone     bool         // no other handler may run beside this one
 	onSettled func()       // or nil
 }

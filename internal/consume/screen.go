@@ -67,7 +67,7 @@ func (c *Subscriber) screen(s *subscription, raw amqp.Delivery) {
 	switch v.Action {
 	case poison.Handle:
 		s.inbox.jobs = append(s.inbox.jobs, j)
-		if v.Suspect {
+		if v.Turn != nil {
 			s.keepSuspect(j, v)
 		}
 	case poison.SetAside:

@@ -90,7 +90,7 @@ type Verdict struct {
 	// Suspect says whether a copy is a suspect, if it is made before the handler has returned.
 	Suspect bool
 
-	Turn  *Turn         // for Handle, if the message is a suspect
+	Turn  *Turn         // for Handle, if the message is a suspect that must take turns
 	First bool          // for Handle: the suspect starts before the other messages
 	Alone bool          // for Handle: no other handler runs beside it
 	Delay time.Duration // for SetAside
@@ -197,6 +197,12 @@ func (j *Judge) decideSuspect(q Queue, count int64, excused bool, now time.Time)
 	}
 	if count >= q.fatalCrashes() {
 		return j.decideFatal(q, count, now)
+	}
+	foundKiller := j.sawFatalCount(now) && !j.withdrawn.Load()
+	if foundKiller && !interrupted {
+		// The others need not take turns. If there is a second killer, they are still suspects in
+		// the next process.
+		return Verdict{Action: Handle, Suspect: true}
 	}
 	turn := j.Process.admit(count)
 	if turn == nil {

@@ -46,10 +46,11 @@ func TestVerdicts(t *testing.T) {
 		sinceCut time.Duration // 0 means that there was none
 		steps    []step
 	}{
-		"high counts":    {queue: plain, steps: []step{{counted(4), "runs"}, {counted(5), "waits as a suspect"}, {counted(19), "waits as a suspect"}}},
-		"one at a time":  {queue: plain, steps: []step{{suspect(0), "runs first"}, {suspect(0), "waits as a suspect"}, {counted(0), "runs"}}},
-		"three crashes":  {queue: plain, steps: []step{{suspect(2), "runs alone"}, {suspect(3), "fails"}}},
-		"a higher count": {queue: plain, steps: []step{{suspect(1), "runs alone"}, {suspect(1), "waits as a suspect"}, {suspect(2), "runs alone"}}},
+		"high counts":      {queue: plain, steps: []step{{counted(4), "runs"}, {counted(5), "waits as a suspect"}, {counted(19), "waits as a suspect"}}},
+		"one at a time":    {queue: plain, steps: []step{{suspect(0), "runs first"}, {suspect(0), "waits as a suspect"}, {counted(0), "runs"}}},
+		"three crashes":    {queue: plain, steps: []step{{suspect(2), "runs alone"}, {suspect(3), "fails"}}},
+		"after the killer": {queue: plain, steps: []step{{suspect(3), "fails"}, {suspect(0), "runs"}, {suspect(0), "runs"}, {suspect(1), "runs alone"}}},
+		"a higher count":   {queue: plain, steps: []step{{suspect(1), "runs alone"}, {suspect(1), "waits as a suspect"}, {suspect(2), "runs alone"}}},
 		"a long backlog": {queue: plain, steps: []step{
 			{counted(5), "waits as a suspect"},
 			{counted(5), "waits as a suspect"},
