@@ -26,14 +26,20 @@ func deliveryCount(raw *amqp.Delivery) int64 {
 }
 
 // historyOf reads what a delivery tells about its past.
-func historyOf(raw *amqp.Delivery) poison.Message {
-	marked := raw.Headers[wire.HeaderSuspect] == true
-	// A suspect that its queue has given up starts anew in the dead-letter queue.
-	isGivenUp := func(d wire.Death) bool { return d.Reason != "expired" }
-	return poison.Message{
-		Count:   deliveryCount(raw),
-		Suspect: marked && !slices.ContainsFunc(wire.Deaths(raw.Headers), isGivenUp),
+func (t queueTraits) historyOf(raw *amqp.Delivery) poison.Message {
+	m := poison.Message{Count: deliveryCount(raw), Suspect: raw.Headers[wire.HeaderSuspect] == true}
+	if m.Count == 0 && !m.Suspect {
+		return m
 	}
+	for _, death := range wire.Deaths(raw.Headers) {
+		if death.Reason != "expired" { // a suspect starts anew in a dead-letter queue
+			m.Suspect = false
+		}
+		if death.Reason == "delivery_limit" {
+			m.InheritsCount = t.deadLettersKeepCount
+		}
+	}
+	return m
 }
 
 // mark gives a delivery the wire.HeaderSuspect that its copies must have.
@@ -49,7 +55,7 @@ func mark(raw *amqp.Delivery, suspect bool) {
 func (c *Subscriber) screen(s *subscription, raw amqp.Delivery) {
 	j := &job{raw: raw, receivedAt: time.Now()}
 	j.raw.Acknowledger = s
-	history := historyOf(&j.raw)
+	history := s.historyOf(&j.raw)
 	if raw.Redelivered || history.Suspect {
 		// The ack must not wait, because a later message may crash the process again.
 		s.acks.markUrgent(raw.DeliveryTag)

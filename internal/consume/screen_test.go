@@ -184,11 +184,24 @@ func TestMessagesAreScreenedWhileAllHandlersAreBusy(t *testing.T) {
 	assert.Equal(t, "is copied after 1m0s", fates["high count"])
 }
 
+func TestCountOfAnotherQueueMakesNoSuspect(t *testing.T) {
+	t.Parallel()
+	death := wire.Death{Queue: "work", Reason: "delivery_limit", Count: 1}
+	raw := &amqp.Delivery{Redelivered: true, Headers: amqp.Table{"x-delivery-count": int64(6), "x-death": []any{death.Table()}}}
+	for version, isSuspect := range map[string]bool{"4.0.5": true, "4.3.6": false} {
+		traits := newQueueTraits(declare.QueueInfo{}, version, &Config{Prefetch: 1})
+		judge := poison.Judge{Process: new(poison.Process)}
+		v := judge.Decide(traits.poison, traits.historyOf(raw), time.Now())
+		assert.Equal(t, poison.SetAside, v.Action, version)
+		assert.Equal(t, isSuspect, v.Suspect, version)
+	}
+}
+
 func TestSuspectStartsAnewInADeadLetterQueue(t *testing.T) {
 	t.Parallel()
 	for reason, isSuspect := range map[string]bool{"expired": true, "rejected": false, "delivery_limit": false} {
 		headers := suspectHeaders()
 		headers["x-death"] = []any{wire.Death{Queue: "work", Reason: reason, Count: 1}.Table()}
-		assert.Equal(t, isSuspect, historyOf(&amqp.Delivery{Headers: headers}).Suspect, reason)
+		assert.Equal(t, isSuspect, queueTraits{}.historyOf(&amqp.Delivery{Headers: headers}).Suspect, reason)
 	}
 }

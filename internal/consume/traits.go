@@ -29,7 +29,9 @@ type queueTraits struct {
 	seemsClassic   bool  // see mayCount
 	nackIsFree     bool  // on this broker, a nack never counts towards a delivery limit
 	nearLimitCount int64 // from this x-delivery-count on, a message is near the delivery limit
-	poison         poison.Queue
+
+	deadLettersKeepCount bool // on this broker, a dead letter arrives with its old x-delivery-count
+	poison               poison.Queue
 }
 
 func newQueueTraits(info declare.QueueInfo, brokerVersion string, config *Config) queueTraits {
@@ -43,14 +45,15 @@ func newQueueTraits(info declare.QueueInfo, brokerVersion string, config *Config
 	preserveOrder := singleActive || mayNeedOrder
 	limit, chosen := deliveryLimit(info)
 	return queueTraits{
-		singleActive:      singleActive,
-		maybeSingleActive: singleActive || argumentsUnknown,
-		preserveOrder:     preserveOrder,
-		mayAutoDelete:     info.Temporary || assumeAutoDelete,
-		consumerTimeout:   time.Duration(timeoutMillis) * time.Millisecond,
-		seemsClassic:      info.Classic,
-		nackIsFree:        version.NackSkipsDeliveryLimit(brokerVersion),
-		nearLimitCount:    nearLimitCount(info, brokerVersion),
+		singleActive:         singleActive,
+		maybeSingleActive:    singleActive || argumentsUnknown,
+		preserveOrder:        preserveOrder,
+		mayAutoDelete:        info.Temporary || assumeAutoDelete,
+		consumerTimeout:      time.Duration(timeoutMillis) * time.Millisecond,
+		seemsClassic:         info.Classic,
+		nackIsFree:           version.NackSkipsDeliveryLimit(brokerVersion),
+		nearLimitCount:       nearLimitCount(info, brokerVersion),
+		deadLettersKeepCount: !version.Before(brokerVersion, 4, 3, 0),
 		poison: poison.Queue{
 			Limit:       limit,
 			DeadLetters: chosen && info.Arguments["x-dead-letter-exchange"] != nil,
@@ -75,7 +78,7 @@ func (t queueTraits) requeueIsFree(raw *amqp.Delivery) bool { return t.nackIsFre
 // countMatters reports whether one more counted delivery could harm a message. A suspect would seem
 // to have crashed, and a message with a high count may meet only consumers that stop at once.
 func (t queueTraits) countMatters(raw *amqp.Delivery) bool {
-	history := historyOf(raw)
+	history := t.historyOf(raw)
 	return history.Suspect || history.Count >= t.poison.ResetCount()
 }
 

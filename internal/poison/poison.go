@@ -71,6 +71,8 @@ func (q Queue) maxBlamed() int {
 type Message struct {
 	Count   int64 // how often the queue has taken this copy back
 	Suspect bool
+	// InheritsCount is true if Count includes the deliveries of a queue that has given the message up.
+	InheritsCount bool
 }
 
 // An Action is what happens to a message.
@@ -177,6 +179,8 @@ func (j *Judge) Decide(q Queue, m Message, now time.Time) Verdict {
 		return j.decideSuspect(q, m.Count, excused, now)
 	}
 	switch {
+	case m.InheritsCount:
+		return Verdict{Action: SetAside}
 	case !excused && j.blamed < q.maxBlamed():
 		j.blamed++
 		return j.setAside()
