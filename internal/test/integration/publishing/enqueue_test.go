@@ -36,6 +36,9 @@ func TestEnqueueIsLikeAForeignPublisher(t *testing.T) {
 		if d.Timestamp.IsZero() && time.Since(d.FirstDue) < time.Hour {
 			seen.FirstDue = time.Time{} // it is the time of arrival, and the two clocks differ
 		}
+		if time.Until(d.Expires).Round(time.Hour) == time.Hour {
+			seen.Expires = time.Unix(1, 0) // it counts from the arrival too
+		}
 		got <- seen
 		return nil
 	}
