@@ -16,6 +16,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/journal"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/setting"
 	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops/internal/backpressure"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
@@ -304,7 +305,7 @@ func (o *Operator) openPublisher(ctx context.Context) (*ladder.Publisher, error)
 	p, err := ladder.NewPublisher(broker.Internals.WithoutHolding(o.client.Ladder), ladder.PublisherConfig{
 		Connection:      o.config.Connection,
 		Passive:         true,
-		Timeout:         deadline.Limit(ctx),
+		Timeout:         setting.AsLimit(deadline.Limit(ctx)),
 		MaxMessageBytes: math.MaxInt, // republish any size that the broker accepts
 	})
 	if err != nil {

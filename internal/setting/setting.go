@@ -28,3 +28,12 @@ func CheckWait(name string, wait time.Duration) error {
 	}
 	return CheckLimit(name, wait)
 }
+
+// AsLimit rounds a positive duration up so that CheckLimit accepts it. It is for a duration that is
+// known to have its unit, such as that of a flag.
+func AsLimit(d time.Duration) time.Duration {
+	if LacksUnit(d) {
+		return time.Millisecond
+	}
+	return d
+}
