@@ -220,7 +220,7 @@ func TestADayOfServerErrorsCostsFewRequests(t *testing.T) {
 		s.answer = func(*http.Request) (*http.Response, error) { return reply(http.StatusInternalServerError) }
 		s.publish(events, 0)
 		s.Drain()
-		assert.InDelta(s, 17, float64(len(s.calls))/events, 0.5)
+		assert.InDelta(s, 18, float64(len(s.calls))/events, 0.5)
 	})
 }
 

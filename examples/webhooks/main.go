@@ -86,7 +86,7 @@ func consumerConfig(rabbit *ladder.Connection) ladder.ConsumerConfig {
 		// A customer can be gone for good, or fail on and off for hours. So limit an event's age, and
 		// not its attempts.
 		MaxAge: 24 * time.Hour,
-		// An endpoint that answers 500 all day gets about 17 requests for each event. In return,
+		// An endpoint that answers 500 all day gets about 18 requests for each event. In return,
 		// the last event can arrive up to two and a half hours after the endpoint's repair.
 		Retry: ladder.ExponentialBackoff{
 			Initial:     5 * time.Second,
