@@ -33,6 +33,9 @@ const (
 	burstGap = time.Second
 	// maxBurstWait limits how long handlers wait for a burst to be screened.
 	maxBurstWait = 5 * time.Second
+	// maxCopyWait limits how long a suspect's handler waits for the copying of other suspects, and
+	// how long their copying waits for that handler. They use up the prefetch meanwhile.
+	maxCopyWait = 10 * time.Second
 	// maxAloneWait limits how long a suspect waits for other handlers, and how long they wait for it.
 	maxAloneWait = 5 * time.Minute
 )
@@ -61,6 +64,9 @@ func (in *inbox) take(handlersRun bool) *job {
 		return nil
 	}
 	j := in.jobs[0]
+	if j.turn != nil && in.burst.leaving.Load() > 0 && time.Since(j.receivedAt) < maxCopyWait {
+		return nil
+	}
 	if j.alone {
 		mustWait := handlersRun || !j.turn.HasCome()
 		if mustWait && time.Since(j.receivedAt) < in.aloneLimit {
@@ -103,8 +109,8 @@ func (b *burst) arrive(now time.Time) {
 	b.lastArrival = now
 }
 
-// beginLeaving records that a message is being settled without a handler. Any goroutine may call
-// the returned function.
+// beginLeaving records that a message is being settled without a handler. Unlike the other methods,
+// it is safe for concurrent use.
 func (b *burst) beginLeaving() (settled func()) {
 	b.leaving.Add(1)
 	return func() { time.AfterFunc(quietPeriod, func() { b.leaving.Add(-1) }) }

@@ -65,7 +65,7 @@ func (c *Subscriber) screen(s *subscription, raw amqp.Delivery) {
 	}
 	if err := c.overruns.take(&j.raw); err != nil {
 		mark(&j.raw, false)
-		c.sendAway(s, j, func(m Message) { m.FailAttempt(s.contexts, err) })
+		c.sendAway(s, j, nil, func(m Message) { m.FailAttempt(s.contexts, err) })
 		return
 	}
 	v := c.judge.Decide(s.poison, history, j.receivedAt)
@@ -77,9 +77,9 @@ func (c *Subscriber) screen(s *subscription, raw amqp.Delivery) {
 			s.keepSuspect(j, v)
 		}
 	case poison.SetAside:
-		c.sendAway(s, j, func(m Message) { m.SetAside(s.contexts, v.Delay) })
+		c.sendAway(s, j, v.After, func(m Message) { m.SetAside(s.contexts, v.Delay) })
 	case poison.Fail, poison.DeadLetter:
-		c.sendAway(s, j, func(m Message) { s.giveUp(m, v) })
+		c.sendAway(s, j, nil, func(m Message) { s.giveUp(m, v) })
 	}
 }
 
@@ -88,10 +88,12 @@ const neighbourWait = 500 * time.Millisecond
 
 // giveUp follows a verdict that ends a suspect's way, unless the suspect's neighbours overturn it.
 func (s *subscription) giveUp(m Message, v poison.Verdict) {
-	time.Sleep(neighbourWait)
-	if v.Withdrawn.Load() {
-		m.SetAside(s.contexts, 0)
-		return
+	if v.Withdrawn != nil {
+		time.Sleep(neighbourWait)
+		if v.Withdrawn.Load() {
+			m.SetAside(s.contexts, 0)
+			return
+		}
 	}
 	reason := fmt.Errorf("the message seems to kill the process, which has ended at least %d times while it had the message; "+
 		"repair the cause before you replay it", v.Total)
@@ -119,9 +121,21 @@ func (s *subscription) keepSuspect(j *job, v poison.Verdict) {
 }
 
 // sendAway calls settle in the background. No handler is called, so the message needs no permit.
-func (c *Subscriber) sendAway(s *subscription, j *job, settle func(Message)) {
-	if deliveryCount(&j.raw) > 0 {
+// Unless turnEnded is nil, sendAway first waits a while for that channel to be closed.
+func (c *Subscriber) sendAway(s *subscription, j *job, turnEnded <-chan struct{}, settle func(Message)) {
+	if turnEnded == nil {
 		j.onSettled = s.inbox.burst.beginLeaving()
 	}
-	c.settleInBackground(s, j, func() { settle(c.receive(&j.raw)) })
+	c.settleInBackground(s, j, func() {
+		if turnEnded != nil {
+			select {
+			case <-turnEnded:
+			case <-time.After(maxCopyWait):
+			case <-s.contexts.Running.Done():
+			case <-s.contexts.Channel.Done():
+			}
+			j.onSettled = s.inbox.burst.beginLeaving()
+		}
+		settle(c.receive(&j.raw))
+	})
 }

@@ -140,13 +140,14 @@ func TestInterruptedSuspectWaitsForTheEarlierOne(t *testing.T) {
 	}
 }
 
-func TestNoHandlerStartsUntilTheOtherSuspectsHaveLeft(t *testing.T) {
+// A crash amid the copying would double a message.
+func TestCopiesAndHandlersWaitForEachOther(t *testing.T) {
 	t.Parallel()
 	assert.Equal(t, map[string]string{
 		"low count":      "starts after 1s",
 		"high count":     "is copied after 0s",
 		"suspect":        "starts after 1s",
-		"second suspect": "is copied after 0s",
+		"second suspect": "is copied after 10s",
 		"third suspect":  "starts after 3m0s",
 	}, screenAll(t, false, func(c *screening) {
 		c.deliver("low count", 4, amqp.Table{})

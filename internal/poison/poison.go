@@ -96,9 +96,13 @@ type Verdict struct {
 	First bool          // for Handle: the suspect starts before the other messages
 	Alone bool          // for Handle: no other handler runs beside it
 	Delay time.Duration // for SetAside
+	// After is for SetAside, and can be nil. It is closed when the turn of another suspect ends.
+	// Copying should wait for that, because a crash amid the copying doubles the message. If that
+	// happened to killers, they could multiply faster than they are found.
+	After <-chan struct{}
 
-	// Withdrawn is for Fail and DeadLetter. If it is set while the neighbours of the message arrive,
-	// the message is set aside instead.
+	// Withdrawn is for Fail and DeadLetter, and can be nil. If it is set while the neighbours of the
+	// message arrive, the message is set aside instead.
 	Withdrawn *atomic.Bool
 	Total     int64 // for Fail and DeadLetter: the least number of the message's interruptions
 }
@@ -124,23 +128,25 @@ func (p *Process) survivedCut(now time.Time) bool {
 	return now.Sub(p.lastCut) < excusePeriod
 }
 
-// admit returns a turn for a suspect, or nil if the suspect must leave. A suspect with a higher
-// count than those that the process has may wait for them, so that it keeps its count.
-func (p *Process) admit(count int64) *Turn {
+// admit gives a suspect a turn. If the suspect must leave, admit returns the last turn of another
+// suspect instead. A suspect with a higher count than those that the process has may wait for them,
+// so that it keeps its count.
+func (p *Process) admit(count int64) (_ *Turn, admitted bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.turns) > 0 && count <= p.turns[len(p.turns)-1].count {
-		return nil
+	if n := len(p.turns); n > 0 && count <= p.turns[n-1].count {
+		return p.turns[n-1], false
 	}
-	turn := &Turn{process: p, count: count}
+	turn := &Turn{process: p, count: count, ended: make(chan struct{})}
 	p.turns = append(p.turns, turn)
-	return turn
+	return turn, true
 }
 
 // A Turn is a suspect's place in the line of a Process.
 type Turn struct {
 	process *Process
 	count   int64
+	ended   chan struct{}
 }
 
 // HasCome reports whether the suspect is the first in the line.
@@ -154,7 +160,10 @@ func (t *Turn) HasCome() bool {
 func (t *Turn) End() {
 	t.process.mu.Lock()
 	defer t.process.mu.Unlock()
-	t.process.turns = slices.DeleteFunc(t.process.turns, func(other *Turn) bool { return other == t })
+	if i := slices.Index(t.process.turns, t); i >= 0 {
+		t.process.turns = slices.Delete(t.process.turns, i, i+1)
+		close(t.ended)
+	}
 }
 
 // A Judge decides for the messages of one consumer. It is not safe for concurrent use.
@@ -208,9 +217,13 @@ func (j *Judge) decideSuspect(q Queue, count int64, excused bool, now time.Time)
 		// the next process.
 		return Verdict{Action: Handle, Suspect: true}
 	}
-	turn := j.Process.admit(count)
-	if turn == nil {
-		return j.setAside()
+	turn, admitted := j.Process.admit(count)
+	if !admitted {
+		v := j.setAside()
+		if !interrupted { // the count of an interrupted suspect must not rise further
+			v.After = turn.ended
+		}
+		return v
 	}
 	// Going first ends the turn sooner, but the crashes would then count against the earlier
 	// messages of an ordered queue.
@@ -227,7 +240,10 @@ func (j *Judge) decideFatal(q Queue, count int64, now time.Time) Verdict {
 		return j.setAside()
 	}
 	j.withdrawn = new(atomic.Bool)
-	v := Verdict{Action: Fail, Suspect: true, Withdrawn: j.withdrawn, Total: q.suspectCount() + count}
+	v := Verdict{Action: Fail, Suspect: true, Total: q.suspectCount() + count}
+	if count < q.ResetCount() { // otherwise the limit is too near for a wait
+		v.Withdrawn = j.withdrawn
+	}
 	if q.DeadLetters {
 		v.Action = DeadLetter
 	}

@@ -57,8 +57,9 @@ func (c *checker) checkCount(d *delivery) {
 		c.history.failf("%v has a delivery count of %d, but the events explain only %d", d, d.deliveryCount, explained)
 	}
 	takesCopies := !s.has(nacks, alarm, writesHang, routesFlap, failedQueueFull, failedQueueDelete) && s.confirmDelay == promptly
-	limitIsHidden := s.deliveryLimit > 0 && s.passive
-	if takesCopies && !limitIsHidden && d.deliveryCount > cmp.Or(s.deliveryLimit, defaultDeliveryLimit) {
+	// A passive consumer can't see a low limit, and a few dying processes in a row can exceed it.
+	limitIsTooLow := s.deliveryLimit > 0 && (s.passive || s.dyingTime > 0)
+	if takesCopies && !limitIsTooLow && d.deliveryCount > cmp.Or(s.deliveryLimit, defaultDeliveryLimit) {
 		c.lostOrEarlyf("%v has exceeded the delivery limit", d)
 	}
 }

@@ -101,7 +101,8 @@ func (c *checker) copied(d *deliveryState, stored message) {
 	if deferred && (isHeld || wasHeld || c.scenario.has(pause)) {
 		d.wait.excused = true
 	}
-	if deferred && isHeld && k.heldSince.Before(d.sent) {
+	// A message that is set aside stays deferred, but the consumer does not know its key.
+	if deferred && d.keyWasCalled && isHeld && k.heldSince.Before(d.sent) {
 		d.wait.began = time.Time{} // the wait so far must not count
 	}
 }

@@ -68,6 +68,7 @@ type deliveryState struct {
 	succeeded     bool
 	copyConfirmed bool
 	key           string
+	keyWasCalled  bool
 	keyState      *keyState // at the consumer that has handled it, or nil
 	requeuedAt    time.Time
 	call          call // zero unless it has reached the handler

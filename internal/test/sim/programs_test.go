@@ -140,6 +140,7 @@ func (s *simulation) key(consumer *client, d *ladder.Delivery) string {
 		s.checker.keyPanicked(number)
 		panic(errHandler)
 	}
+	s.checker.deliveries[number].keyWasCalled = true
 	s.history.addf("%s (delivery %d) has the key %q", m.name, number, m.key)
 	return m.key
 }
