@@ -45,7 +45,9 @@ func (c *checker) died(process *client) {
 	for _, m := range c.messages {
 		m.mayRepeat = true
 	}
-	if c.scenario.hasOnlyOneKiller() && c.crashes > maxCrashes {
+	s := c.scenario
+	mayLoseCount := s.version == oldVersion && s.rateInterval > 0 // by going to the end of its queue
+	if s.hasOnlyOneKiller() && !mayLoseCount && c.crashes > maxCrashes {
 		c.history.failf("a single killer has caused %d crashes", c.crashes)
 	}
 }
