@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/wire"
 )
 
 // This file has the invariants for crashes and delivery counts.
@@ -85,6 +86,15 @@ func (c *checker) checkKiller(name string) {
 	case !looksLikeCrash:
 		c.history.failf("%s has failed as a killer, although no process has died", name)
 	}
+}
+
+// mayBeReturnedAs reports whether a copy may stand for a requeue. A shutdown ignores the error of a
+// handler that it has interrupted, and returns a suspect to its queue by a copy.
+func (d *deliveryState) mayBeReturnedAs(m message) bool {
+	wasSuspect := d.header.headers[wire.HeaderSuspect] != nil
+	isCleared := m.header.headers[wire.HeaderSuspect] == nil
+	failedAgain := m.header.headers[ladder.HeaderFailureLast] != d.header.headers[ladder.HeaderFailureLast]
+	return d.consumer.stopping && wasSuspect && isCleared && !failedAgain
 }
 
 // checkKeepsItsPlace checks a message that was replaced by a copy without a call.

@@ -65,6 +65,7 @@ type messageState struct {
 type deliveryState struct {
 	*delivery
 	expectation   // for this delivery, and after its handler has ended, for its copy
+	asDelivered   expectation
 	succeeded     bool
 	copyConfirmed bool
 	key           string
@@ -123,6 +124,11 @@ func (c *checker) expect(m message) expectation {
 	}
 	if n := original.attempt; !original.keyPanic.IsZero() && n < maxAttempts && m.header.headers[ladder.HeaderAttempt] == int64(n+1) {
 		return expectation{due: original.keyPanic.Add(retryDelays[n-1]), attempt: n + 1}
+	}
+	if original.mayBeReturnedAs(m) {
+		want := original.asDelivered
+		want.wait = original.wait
+		return want
 	}
 	return original.expectation
 }
@@ -220,7 +226,7 @@ func (c *checker) delivered(d *delivery) {
 	if want.wait.began.IsZero() {
 		want.wait.began = d.arrived
 	}
-	c.deliveries[d.number] = &deliveryState{delivery: d, expectation: want, key: c.scenario.planned(d.body).key}
+	c.deliveries[d.number] = &deliveryState{delivery: d, expectation: want, asDelivered: want, key: c.scenario.planned(d.body).key}
 }
 
 func (c *checker) acknowledged(d *delivery) {
