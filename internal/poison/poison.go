@@ -173,6 +173,8 @@ type Judge struct {
 	blamed int           // the messages that may have killed an earlier process
 	spread time.Duration // the range of the suspects' delays
 
+	lastTurn *Turn // the last that one of this consumer's suspects has got
+
 	lastFatalAt time.Time    // when a suspect last came with a fatal count
 	withdrawn   *atomic.Bool // of the last verdict on such a suspect
 }
@@ -220,11 +222,14 @@ func (j *Judge) decideSuspect(q Queue, count int64, excused bool, now time.Time)
 	turn, admitted := j.Process.admit(count)
 	if !admitted {
 		v := j.setAside()
-		if !interrupted { // the count of an interrupted suspect must not rise further
+		// The count of an interrupted suspect must not rise further. And a crash gives a waiting
+		// suspect the killer's count, which is harmless only behind the killer in the same queue.
+		if !interrupted && turn == j.lastTurn {
 			v.After = turn.ended
 		}
 		return v
 	}
+	j.lastTurn = turn
 	// Going first ends the turn sooner, but the crashes would then count against the earlier
 	// messages of an ordered queue.
 	return Verdict{Action: Handle, Suspect: true, Turn: turn, First: interrupted || !q.Ordered, Alone: interrupted}

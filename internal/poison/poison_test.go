@@ -82,6 +82,8 @@ func TestSuspectsOfAProcessTakeTurns(t *testing.T) {
 	a, b := Judge{Process: process}, Judge{Process: process}
 	first := a.Decide(plain, Message{Suspect: true}, now).Turn
 	assert.Equal(t, SetAside, b.Decide(plain, Message{Suspect: true}, now).Action)
+	assert.Nil(t, b.Decide(plain, Message{Suspect: true}, now).After, "another queue's suspect leaves at once")
+	assert.NotNil(t, a.Decide(plain, Message{Suspect: true}, now).After)
 	second := b.Decide(plain, Message{Suspect: true, Count: 1}, now).Turn
 	assert.True(t, first.HasCome())
 	assert.False(t, second.HasCome())
