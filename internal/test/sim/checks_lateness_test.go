@@ -101,8 +101,11 @@ func (c *checker) copied(d *deliveryState, stored message) {
 	if deferred && (isHeld || wasHeld || c.scenario.has(pause)) {
 		d.wait.excused = true
 	}
-	// A message that is set aside stays deferred, but the consumer does not know its key.
-	if deferred && d.keyWasCalled && isHeld && k.heldSince.Before(d.sent) {
+	// A message also stays deferred if it is set aside without its key, or moved to the end of its
+	// queue with the same due time.
+	isMoved := stored.header.headers[ladder.HeaderNotBefore] == d.header.headers[ladder.HeaderNotBefore]
+	deferredAnew := deferred && d.keyWasCalled && !isMoved
+	if deferredAnew && isHeld && k.heldSince.Before(d.sent) {
 		d.wait.began = time.Time{} // the wait so far must not count
 	}
 }
