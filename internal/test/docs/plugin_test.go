@@ -8,6 +8,7 @@ import (
 	"math"
 	"regexp"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/internal/wire"
+	"github.com/rabbitladder/ladder/ops"
 )
 
 // The code of docs/plugin.md, and the handler for x-delay in docs/reference/exchanges.md. The steps
@@ -73,24 +75,50 @@ func TestShortDelayBecomesASecond(t *testing.T) {
 	assert.Equal(t, second.Key, short.Key)
 }
 
-func TestPolicyKeepsUnroutableMessages(t *testing.T) {
-	t.Parallel()
-	s := newEventsSite(t)
-	orders, unrouted := s.subscribe(t, "events", "order.*", nil), s.subscribe(t, s.exchange(t, "unrouted", "fanout"), "", nil)
-	s.delay(t, "dropped", amqp.Publishing{})
-	s.delay(t, "order.first", amqp.Publishing{})
-	fixture.Receive(t, orders)
+// parkUnroutable follows the manual's recipe for messages that match no binding.
+func (s *eventsSite) parkUnroutable(t *testing.T) {
+	t.Helper()
+	manual := strings.ReplaceAll(read(t, "docs/plugin.md"), "\n", " ")
+	objects := regexp.MustCompile("durable (\\w+) exchange `(\\w+)`. Bind the queue `(.+?)` to it with the key `(.+?)`").FindStringSubmatch(manual)
+	require.NotNil(t, objects)
+	require.Equal(t, fixture.MustLadder(t, ladder.Config{}).ParkingQueue(), objects[3])
+	alternate := s.exchange(t, objects[2], objects[1])
+	require.NoError(t, s.ch.QueueBind(s.ladder.ParkingQueue(), objects[4], alternate, false, nil))
 
-	command := regexp.MustCompile(`set_policy -p VHOST --apply-to (\w+) (\w+) '(.+)' '(.+)'`).FindStringSubmatch(read(t, "docs/plugin.md"))
+	command := regexp.MustCompile(`set_policy -p VHOST --apply-to (\w+) (\w+) '(.+?)' '(.+?)'`).FindStringSubmatch(manual)
 	require.NotNil(t, command)
 	policy := brokertest.Policy{ApplyTo: command[1], Pattern: command[3]}
 	require.NoError(t, json.Unmarshal([]byte(command[4]), &policy.Definition))
 	require.NoError(t, brokertest.For(t).Broker.SetPolicy(testwait.Context(t), fixture.VHostOf(t, s.url), command[2], policy))
+}
+
+func TestPolicyParksUnroutableMessages(t *testing.T) {
+	t.Parallel()
+	s := newEventsSite(t)
+	orders := s.subscribe(t, "events", "order.*", nil)
+	s.delay(t, "user.dropped", amqp.Publishing{})
+	s.delay(t, "order.first", amqp.Publishing{})
+	fixture.Receive(t, orders)
+
+	s.parkUnroutable(t)
+	s.requireNothingToReport(t)
+	returns := s.ch.NotifyReturn(make(chan amqp.Return, 1))
+	require.NoError(t, s.ch.PublishWithContext(t.Context(), "events", "user.direct", true, false, amqp.Publishing{}))
+	assert.Equal(t, "user.direct", fixture.Receive(t, returns).RoutingKey)
 
 	s.delay(t, "order.second", amqp.Publishing{})
-	s.delay(t, "kept", amqp.Publishing{})
-	assert.Equal(t, "kept", fixture.Receive(t, unrouted).RoutingKey)
-	assert.Zero(t, fixture.MessagesIn(t, s.ch, s.ladder.ParkingQueue()))
+	s.delay(t, "user.kept", amqp.Publishing{})
+	assert.Equal(t, "order.second", fixture.Receive(t, orders).RoutingKey)
+	fixture.WaitForCount(t, s.url, s.ladder.ParkingQueue(), 1)
+
+	users := s.subscribe(t, "events", "user.*", nil)
+	o, err := ops.New(ops.Config{Ladder: s.ladder, Connection: fixture.Patient(s.url), ManagementURL: brokertest.For(t).Broker.ManagementURL()})
+	require.NoError(t, err)
+	defer o.Close()
+	result, err := o.ReplayParked(fixture.Unhurried(t), nil, nil)
+	require.NoError(t, err)
+	assert.Equal(t, 1, result.Done)
+	assert.Equal(t, "user.kept", fixture.Receive(t, users).RoutingKey)
 }
 
 // docs: begin
