@@ -31,7 +31,7 @@ func TestMessageForAnExchangeOnTheWire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := exchangeBuilder(t, Config{Levels: 4})
 		// The first connection uses holding queues, and the second one the levels.
-		for generation, bits := range map[uint64]string{1: "0.0.0.0.", 2: "0.1.0.1."} {
+		for generation, bits := range map[uint64]string{1: "0.0.0.1.", 2: "0.1.0.1."} {
 			for _, key := range []string{"order.expired", ""} {
 				out := p.build(t.Context(), Message{Destination: key, Delay: 5 * time.Second}, nil)
 				write(t, out, generation)
@@ -40,7 +40,6 @@ func TestMessageForAnExchangeOnTheWire(t *testing.T) {
 				assert.Equal(t, []any{bits + "ladder-exchange~shop~events"}, msg.Headers["CC"])
 				assert.Equal(t, generation == 1, out.isHeld())
 
-				out.Attempts = 1
 				e := out.event(nil)
 				assert.Equal(t, []string{"shop.events", key}, []string{e.Exchange, e.Destination})
 				assert.EqualValues(t, generation, e.Hops)

@@ -42,6 +42,7 @@ func write(t *testing.T, out *outgoing, generation uint64) amqp.Publishing {
 	var err error
 	out.Exchange, out.Key, err = out.Route()
 	require.NoError(t, err)
+	out.Attempts++
 	_, msg := out.Stamp(out.Key)
 	return msg
 }
@@ -55,7 +56,9 @@ func TestHeldMessageOnTheWire(t *testing.T) {
 		for _, rest := range []int{1501, 501} {
 			msg := write(t, out, 1)
 			assert.Equal(t, "ladder.4x1s.hold-6", out.Exchange, "the CRC-32 of this destination is 0xCBF43926")
-			assert.Equal(t, "0.0.0.0.123456789", out.Key)
+			assert.Equal(t, "0.0.0.1.123456789", out.Key, "only an undelayed message has a key of zeros")
+			e := out.event(nil)
+			assert.Equal(t, []any{true, -1, 1}, []any{e.Held, e.Level, e.Hops})
 			assert.Equal(t, amqp.Table{"x-opt-delivery-time": now + 1501, "ladder-not-before": now + 1500}, msg.Headers)
 			assert.Equal(t, strconv.Itoa(rest), msg.Expiration)
 			time.Sleep(time.Second)

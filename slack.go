@@ -67,9 +67,12 @@ func (l *Ladder) lowestWait(units uint64) time.Duration {
 
 // maxRounding returns an upper bound on how much the publisher has rounded up a message's delay.
 // The log uses this bound and not usedSlack, because a warning must never be a false alarm.
-func (l *Ladder) maxRounding(d *Delivery, key string) time.Duration {
+func (l *Ladder) maxRounding(d *Delivery, raw *amqp.Delivery) time.Duration {
+	if l.wasHeld(raw) {
+		return 0
+	}
 	unit := l.config.Unit
-	units, _, err := l.ParseKey(key)
+	units, _, err := l.ParseKey(wire.LadderKey(raw))
 	if err != nil {
 		return unit
 	}
@@ -83,4 +86,11 @@ func (l *Ladder) maxRounding(d *Delivery, key string) time.Duration {
 	// The rounding is less than the wait in the lowest level that the message has used. Otherwise
 	// the publisher would have skipped that level.
 	return min(rounding, l.lowestWait(units))
+}
+
+// wasHeld reports whether a message has waited in a holding queue, which rounds no delay. The
+// routing key of such a message looks like that of the lowest level; see heldUnits.
+func (l *Ladder) wasHeld(raw *amqp.Delivery) bool {
+	first, _ := raw.Headers["x-first-death-queue"].(string)
+	return slices.Contains(l.holding, first)
 }

@@ -58,3 +58,24 @@ func TestUsedSlack(t *testing.T) {
 		})
 	}
 }
+
+// A stored message can have the key of no delay, and a new one has that of heldUnits.
+func TestHeldMessagesHaveNoSlackAndNoRounding(t *testing.T) {
+	t.Parallel()
+	l, err := New(Config{Unit: time.Hour, Levels: 4, Slack: 1})
+	require.NoError(t, err)
+	sent := time.Date(2026, 12, 24, 9, 0, 0, 0, time.UTC)
+	after := func(firstQueue string, units uint64) *amqp.Delivery {
+		return &amqp.Delivery{RoutingKey: l.route(units, "d").Key, Headers: amqp.Table{"x-first-death-queue": firstQueue}}
+	}
+	for _, delay := range []time.Duration{time.Second, 40 * time.Minute, 10 * time.Hour} {
+		d := &Delivery{NotBefore: sent.Add(delay)}
+		d.Timestamp = sent
+		for _, units := range []uint64{0, heldUnits} {
+			raw := after(l.HoldingQueue("d"), units)
+			assert.Zero(t, l.usedSlack(d, raw), "%v with the key %s", delay, raw.RoutingKey)
+			assert.Zero(t, l.maxRounding(d, raw), "%v with the key %s", delay, raw.RoutingKey)
+		}
+		assert.Equal(t, time.Hour, l.maxRounding(d, after(l.Level(0), heldUnits)), "the same key from a level")
+	}
+}

@@ -93,6 +93,7 @@ func TestHeldMessagesAreNotRounded(t *testing.T) {
 	fixture.RequireOnTime(t, got)
 	for _, a := range got {
 		assert.Equal(t, "work", a.Destination)
+		assert.Equal(t, "0.0.0.1.work", a.RoutingKey)
 		assert.Empty(t, a.Expiration)
 		assert.NotContains(t, a.Headers, "x-opt-delivery-time")
 	}
