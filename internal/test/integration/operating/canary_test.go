@@ -97,7 +97,7 @@ func TestCanaryFindsWhatIsLostAndEarly(t *testing.T) {
 func TestCanaryOfALadderThatIsNotThere(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Remove(testwait.Context(t), ch) })
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Remove(testwait.Context(t), ch, ladder.Force()) })
 	_, err := s.operator.Canary(testwait.Context(t), ops.CanaryConfig{MaxDelay: 10 * time.Minute})
 	require.ErrorIs(t, err, ladder.ErrTopologyMissing)
 	findings := s.inspect().Findings

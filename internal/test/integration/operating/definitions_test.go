@@ -29,7 +29,7 @@ func TestDefinitionsDeclareTheLadder(t *testing.T) {
 				if _, err := ch.QueueDelete(boundQueue, false, false, false); err != nil {
 					return err
 				}
-				return s.ladder.Remove(testwait.Context(t), ch)
+				return s.ladder.Remove(testwait.Context(t), ch, ladder.Force())
 			})
 			text, err := ops.Definitions(s.ladder, ops.DefinitionsConfig{VHost: s.vhost, Parking: true, Consumers: []ops.ConsumerObjects{
 				{Queue: boundQueue, Destinations: []string{boundDestination}, Arguments: map[string]any{"x-queue-type": string(s.ladder.Config().QueueType)}},

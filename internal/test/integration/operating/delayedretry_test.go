@@ -103,7 +103,7 @@ func TestQueuesWithDelayedRetryAreNotRead(t *testing.T) {
 	s.findsSaying(ops.PolicyDelayedRetry, "policy retry", s.ladder.Level(0))
 	s.findsSaying(ops.PolicyDelayedRetry, "policy retry", "mailer.failed")
 	var waiting *ladder.NotEmptyError
-	require.ErrorAs(t, s.ladder.Remove(ctx, fixture.ChannelOn(t, s.conn)), &waiting)
+	require.ErrorAs(t, fixture.Internals.RemoveIfEmpty(ctx, s.ladder, fixture.ChannelOn(t, s.conn)), &waiting)
 	assert.Equal(t, map[string]int{s.ladder.Level(3): 1, s.ladder.ParkingQueue(): 1}, waiting.Messages)
 
 	setPolicy("queues", ".*", true, map[string]any{"delayed-retry-type": "disabled"})(s)

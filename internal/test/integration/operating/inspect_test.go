@@ -124,7 +124,7 @@ func TestGlance(t *testing.T) {
 func TestALadderThatIsNotThere(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Remove(testwait.Context(t), ch) })
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Remove(testwait.Context(t), ch, ladder.Force()) })
 	for _, o := range []*ops.Operator{s.operator, s.newOperator(withoutAPI)} {
 		report, err := o.Inspect(testwait.Context(t))
 		require.NoError(t, err)

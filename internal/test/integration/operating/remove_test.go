@@ -125,7 +125,7 @@ func TestFaultRemoveKeepsTheMessagesOfASlowQueue(t *testing.T) {
 	// The broker resumes the queue, because a second command can take longer than a read waits.
 	s.withMember(level, "sys:suspend(Member), timer:apply_after(5000, sys, resume, [Member])")
 	var notEmpty *ladder.NotEmptyError
-	require.ErrorAs(t, s.ladder.Remove(testwait.Context(t), ch), &notEmpty)
+	require.ErrorAs(t, fixture.Internals.RemoveIfEmpty(testwait.Context(t), s.ladder, ch), &notEmpty)
 	assert.Equal(t, map[string]int{level: 3}, notEmpty.Messages)
 	fixture.WaitForCount(t, s.url, level, 3)
 }

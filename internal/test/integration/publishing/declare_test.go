@@ -207,24 +207,50 @@ func TestRemove(t *testing.T) {
 	l, url := fixture.Small(t), brokertest.VHost(t)
 	brokertest.UseLevels(t, url) // AMQP cannot count held messages
 	ch := fixture.OpenChannel(t, url)
-	require.NoError(t, l.Remove(testwait.Context(t), ch), "a ladder that is not there")
+	require.NoError(t, fixture.Internals.RemoveIfEmpty(testwait.Context(t), l, ch), "a ladder that is not there")
 
 	require.NoError(t, l.Declare(testwait.Context(t), ch))
 	_, err := ch.QueueDelete(l.Level(1), false, false, false)
 	require.NoError(t, err)
-	require.NoError(t, l.Remove(testwait.Context(t), ch), "a part of a ladder")
+	require.NoError(t, fixture.Internals.RemoveIfEmpty(testwait.Context(t), l, ch), "a part of a ladder")
 	fixture.RequireGone(t, l, url)
 
 	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	require.NoError(t, p.PublishDelayed(testwait.Context(t), "nobody", 0, amqp.Publishing{}))
 	fixture.WaitForCount(t, url, l.ParkingQueue(), 1)
 	var notEmpty *ladder.NotEmptyError
-	require.ErrorAs(t, l.Remove(testwait.Context(t), ch), &notEmpty)
+	require.ErrorAs(t, fixture.Internals.RemoveIfEmpty(testwait.Context(t), l, ch), &notEmpty)
 	assert.Equal(t, map[string]int{l.ParkingQueue(): 1}, notEmpty.Messages)
 	assert.ErrorContains(t, notEmpty, l.ParkingQueue())
 	fixture.RequireDeclared(t, l, ch)
 
 	require.NoError(t, l.Remove(testwait.Context(t), ch, ladder.Force()))
+	fixture.RequireGone(t, l, url)
+}
+
+// Due messages that are stuck in a quorum queue look like no messages.
+func TestRemoveNeedsForceForQuorumQueues(t *testing.T) {
+	t.Parallel()
+	l, url := fixture.Small(t), brokertest.VHost(t)
+	ch := fixture.Declare(t, l, url)
+	err := l.Remove(testwait.Context(t), ch)
+	require.ErrorIs(t, err, ladder.ErrQuorumQueues)
+	assert.ErrorContains(t, err, "Operator.Remove")
+	fixture.RequireDeclared(t, l, ch)
+}
+
+func TestRemoveDeletesClassicQueuesIfEmpty(t *testing.T) {
+	t.Parallel()
+	l := fixture.MustLadder(t, ladder.Config{Unit: time.Hour, Levels: 3, QueueType: ladder.Classic})
+	url := brokertest.VHost(t)
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
+	require.NoError(t, p.PublishDelayed(testwait.Context(t), "later", time.Hour, amqp.Publishing{}))
+	ch := fixture.OpenChannel(t, url)
+	require.ErrorAs(t, l.Remove(testwait.Context(t), ch), new(*ladder.NotEmptyError))
+
+	_, err := ch.QueuePurge(l.Level(0), false)
+	require.NoError(t, err)
+	require.NoError(t, l.Remove(testwait.Context(t), ch))
 	fixture.RequireGone(t, l, url)
 }
 
@@ -269,7 +295,7 @@ func TestRemoveRefusesWhileALevelWaits(t *testing.T) {
 	require.NoError(t, p.PublishDelayed(testwait.Context(t), "later", 3*time.Hour, amqp.Publishing{}))
 	ch := fixture.OpenChannel(t, url)
 	var notEmpty *ladder.NotEmptyError
-	require.ErrorAs(t, l.Remove(testwait.Context(t), ch), &notEmpty)
+	require.ErrorAs(t, fixture.Internals.RemoveIfEmpty(testwait.Context(t), l, ch), &notEmpty)
 	assert.Equal(t, map[string]int{l.Level(1): 1}, notEmpty.Messages)
 	fixture.RequireDeclared(t, l, ch)
 }
@@ -281,7 +307,7 @@ func TestRemoveRefusesWhatIsNotTheLadders(t *testing.T) {
 	_, err := ch.QueueDeclare(l.Level(0), true, false, false, false, amqp.Table{"x-queue-type": "classic"})
 	require.NoError(t, err)
 	var mismatch *ladder.TopologyMismatchError
-	require.ErrorAs(t, l.Remove(testwait.Context(t), fixture.OpenChannel(t, url)), &mismatch)
+	require.ErrorAs(t, fixture.Internals.RemoveIfEmpty(testwait.Context(t), l, fixture.OpenChannel(t, url)), &mismatch)
 	_, err = ch.QueueDeclarePassive(l.Level(0), true, false, false, false, nil)
 	require.NoError(t, err, "it is still there")
 	require.NoError(t, l.Remove(testwait.Context(t), fixture.OpenChannel(t, url), ladder.Force()))
@@ -295,10 +321,11 @@ func TestTopologyCallsEndWithTheirContext(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	for name, call := range map[string]func() error{
-		"Declare": func() error { return l.Declare(ended, ch) },
-		"Bind":    func() error { return l.Bind(ended, ch, "work", "work") },
-		"Unbind":  func() error { return l.Unbind(ended, ch, "work", "work") },
-		"Remove":  func() error { return l.Remove(ended, ch) },
+		"Declare":       func() error { return l.Declare(ended, ch) },
+		"Bind":          func() error { return l.Bind(ended, ch, "work", "work") },
+		"Unbind":        func() error { return l.Unbind(ended, ch, "work", "work") },
+		"Remove":        func() error { return l.Remove(ended, ch, ladder.Force()) },
+		"RemoveIfEmpty": func() error { return fixture.Internals.RemoveIfEmpty(ended, l, ch) },
 	} {
 		assert.ErrorIs(t, call(), context.Canceled, name)
 	}

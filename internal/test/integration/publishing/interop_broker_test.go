@@ -112,7 +112,7 @@ func TestInteropDeclareInEitherOrder(t *testing.T) {
 				for _, declare := range order {
 					require.NoError(t, declare(ch))
 				}
-				require.NoError(t, c.ladder.Remove(testwait.Context(t), ch))
+				require.NoError(t, fixture.Internals.RemoveIfEmpty(testwait.Context(t), c.ladder, ch))
 				fixture.RequireGone(t, c.ladder, url)
 			}
 		})

@@ -117,11 +117,7 @@ func TestActivePublisherHeals(t *testing.T) {
 	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	ch := fixture.OpenChannel(t, url)
 	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
-	var opts []ladder.RemoveOption
-	if brokertest.UsesHolding(t, l, url) {
-		opts = append(opts, ladder.Force())
-	}
-	require.NoError(t, l.Remove(testwait.Context(t), ch, opts...))
+	require.NoError(t, l.Remove(testwait.Context(t), ch, ladder.Force()))
 	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 30*time.Millisecond, amqp.Publishing{}))
 	fixture.RequireDeclared(t, l, ch)
 	fixture.WaitForCount(t, url, l.ParkingQueue(), 1)

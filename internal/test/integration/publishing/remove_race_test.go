@@ -46,7 +46,7 @@ func removeAround(t *testing.T, l *ladder.Ladder, url, method, object string, me
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 	ctx, ch := fixture.Unhurried(t), fixture.ChannelOn(t, conn)
-	go func() { ended <- l.Remove(ctx, ch) }()
+	go func() { ended <- fixture.Internals.RemoveIfEmpty(ctx, l, ch) }()
 	func() {
 		defer close(resume)
 		fixture.Receive(t, paused)
