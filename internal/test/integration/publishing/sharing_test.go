@@ -216,6 +216,9 @@ func TestClosingAChannelHarmsNoNeighbour(t *testing.T) {
 	shared := brokertest.Steered(&ladder.Connection{URLs: []string{url}, Observer: o})
 	fixture.Start(t, l, ladder.ConsumerConfig{Connection: shared, Queue: "neighbour"}, func(context.Context, *ladder.Delivery) error { return nil })
 	ch := fixture.OpenChannel(t, url)
+	// A quorum queue counts interruptions, so the consumer would soon run one suspect at a time.
+	_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{"x-queue-type": "classic"})
+	require.NoError(t, err)
 	for range 20 {
 		var begun atomic.Int64
 		stop := fixture.Start(t, l, ladder.ConsumerConfig{Connection: shared, Queue: "work", Concurrency: messages, ShutdownTimeout: timeout},
