@@ -39,9 +39,6 @@ func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.Qu
 	c.holds.queueArguments.Store(&info.Arguments)
 	c.worker.queueIsClassic.Store(info.Classic)
 	c.worker.checkDeadLetterKeys(info)
-	if len(c.config.Destinations) > 0 {
-		c.binder.WarnIfNotIsolated(info)
-	}
 	return info, nil
 }
 
@@ -49,14 +46,9 @@ func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.Qu
 // consumer is passive or the queue belongs to another program.
 func (c *Consumer) examine(ctx context.Context, on *session.Session) (info declare.QueueInfo, err error) {
 	if !c.config.Passive {
-		c.binder.ForgetRefusal()
+		c.binder.ForgetRefusals()
 		mayCreate := !c.examiner.IsForeign() && !c.expectsQueue.Load() // creating it would hide a loss
-		if mayCreate {
-			err = c.binder.IsolateIfNew(ctx, on, c.config.QueueArguments)
-		}
-		if err == nil {
-			info, err = c.examiner.Examine(ctx, on, mayCreate)
-		}
+		info, err = c.examiner.Examine(ctx, on, mayCreate)
 		if errors.Is(err, declare.ErrQueueGone) && !c.examiner.IsForeign() && c.expectsQueue.Swap(false) {
 			on.Log(ctx, slog.LevelError, "ladder: queue is gone with its messages, and is declared again without its bindings to your own exchanges, "+
 				"which you must restore; "+lossCauses, "queue", c.config.Queue)
@@ -74,8 +66,9 @@ func (c *Consumer) examine(ctx context.Context, on *session.Session) (info decla
 // The entry queue buffers messages in front of the consumer's queue. If the consumer's queue is
 // temporary, the other two are usually declared only when a message first needs them.
 func (c *Consumer) setUpRoutes(ctx context.Context, on *session.Session, info declare.QueueInfo) error {
-	// Classic levels wait for no confirms, so a deleted queue cannot stop them.
-	c.binder.SetShortLived(c.ladder.config.QueueType == Quorum && binder.IsShortLived(info))
+	if c.ladder.config.QueueType == Quorum { // classic levels wait for no confirms, so no queue can stop them
+		c.binder.SetKind(binder.KindOf(info))
+	}
 	err := c.binder.DeferEntry(ctx, on, info.Temporary)
 	if err == nil && (!info.Temporary || c.mayDeadLetterToFailed(info)) {
 		err = on.SetUp(ctx, c.worker.failedQueue)
@@ -89,14 +82,14 @@ func (c *Consumer) setUpRoutes(ctx context.Context, on *session.Session, info de
 // bind binds the consumer's queue, and declares the ladder again if the ladder is missing.
 func (c *Consumer) bind(ctx context.Context, on *session.Session) error {
 	began := time.Now()
-	err := c.binder.Bind(ctx, on, c.config.Destinations)
+	err := c.binder.Start(ctx, on, c.config.Destinations)
 	if errors.Is(err, ErrTopologyMissing) {
 		if err = on.SetUpAgain(ctx, c.worker.publisher.builder.ladderSetup, began, err); err == nil {
-			err = c.binder.Bind(ctx, on, c.config.Destinations)
+			err = c.binder.Start(ctx, on, c.config.Destinations)
 		}
 	}
 	rebindRefused := c.subscriber.WasReady() && session.Refused(err)
-	if rebindRefused || errors.Is(err, binder.ErrSwitching) {
+	if rebindRefused || errors.Is(err, binder.ErrOtherRoute) {
 		c.binder.SetBindErr(err)
 		return nil // better to consume without some bindings than not at all
 	}
@@ -125,14 +118,18 @@ func (c *Consumer) checkType(ctx context.Context, on *session.Session) (classic 
 	return classic, err
 }
 
+// finishDeclare ends the work that declare has left for later.
+func (c *Consumer) finishDeclare(ctx context.Context, on *session.Session) {
+	c.binder.Finish(ctx, on, c.config.Destinations)
+}
+
 // keepBound binds the queue again from time to time, until ctx ends.
 func (c *Consumer) keepBound(ctx context.Context, on *session.Session) {
 	c.binder.KeepBound(ctx, on, c.config.Destinations)
 }
 
 // respectsIsolation reports whether the consumer would avoid binding its queue directly if the
-// queue were isolated. An isolated queue gets its messages through its entry queue, so a direct
-// binding would deliver each message twice.
+// queue had a splitter. A direct binding would deliver each delayed message twice.
 func (c *Consumer) respectsIsolation() bool {
 	if c.binder.HasEntry() || c.binder.IsDeferred() {
 		return true

@@ -177,7 +177,7 @@ func TestDeliveryLooksReal(t *testing.T) {
 		assert.NotEmpty(t, got.MessageId)
 		assert.Equal(t, time.Unix(start.Unix()+1, 0), got.Timestamp)
 		assert.Equal(t, amqp.Persistent, got.DeliveryMode)
-		assert.Equal(t, "ladder.25x1s.level-00", got.Exchange)
+		assert.Equal(t, "ladder.25x1s.level-entry.mails", got.Exchange)
 		assert.Equal(t, strings.Repeat("0.", 22)+"1.1.0.mail.due", got.RoutingKey)
 		assert.Equal(t, []byte{}, got.Body)
 		assert.Equal(t, uint64(1), got.DeliveryTag)

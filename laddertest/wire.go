@@ -10,12 +10,16 @@ import (
 	"github.com/rabbitladder/ladder/internal/table"
 )
 
-// newDelivery returns a message as RabbitMQ would deliver it after its delay.
-func newDelivery(l *ladder.Ladder, m *message) amqp.Delivery {
+// newDelivery returns a message as RabbitMQ would deliver it to a queue after its delay.
+func newDelivery(l *ladder.Ladder, m *message, queue string) amqp.Delivery {
 	headers := decodedHeaders(m.publishing.Headers)
 	exchange := m.exchange
 	if m.units > 0 {
-		exchange = addDeaths(l, m, headers)
+		entryQueue := l.EntryQueue(queue)
+		if m.toExchange != "" || queue == l.ParkingQueue() {
+			entryQueue = ""
+		}
+		exchange = addDeaths(l, m, entryQueue, headers)
 	}
 	if m.toExchange != "" {
 		exchange = m.toExchange // a consumer hides the exchange's entry queue, so it is left out here
@@ -44,34 +48,42 @@ func newDelivery(l *ladder.Ladder, m *message) amqp.Delivery {
 	}
 }
 
-// addDeaths adds the x-death headers that RabbitMQ writes as a message expires in one delay queue
-// after another. It returns the exchange that the message was last dead-lettered to.
-func addDeaths(l *ladder.Ladder, m *message, headers amqp.Table) string {
+// addDeaths adds the x-death headers that RabbitMQ writes as a message expires in one level after
+// another, and then in the entry queue, unless that is "". It returns the exchange that the message
+// was last dead-lettered to.
+func addDeaths(l *ladder.Ladder, m *message, entryQueue string, headers amqp.Table) string {
 	exchange := m.exchange
 	delay := time.Duration(m.units) * l.Config().Unit
 	at := m.due.Add(-delay)
 	var deaths []any
-	for level, wait := range l.Waits(m.units) {
-		at = at.Add(wait)
+	expireIn := func(queue, deadLetterExchange string) {
 		death := amqp.Table{
 			"count":        int64(1),
 			"reason":       "expired",
-			"queue":        l.Level(level),
+			"queue":        queue,
 			"time":         table.Time(at),
 			"exchange":     exchange,
 			"routing-keys": []any{m.key},
 		}
 		deaths = slices.Insert(deaths, 0, any(death))
-		for key, value := range map[string]string{"queue": l.Level(level), "exchange": exchange, "reason": "expired"} {
+		for key, value := range map[string]string{"queue": queue, "exchange": exchange, "reason": "expired"} {
 			if len(deaths) == 1 {
 				headers["x-first-death-"+key] = value
 			}
 			headers["x-last-death-"+key] = value
 		}
-		exchange = l.DeliveryExchange()
+		exchange = deadLetterExchange
+	}
+	for level, wait := range l.Waits(m.units) {
+		at = at.Add(wait)
+		below := l.DeliveryExchange()
 		if level > 0 {
-			exchange = l.Level(level - 1)
+			below = l.Level(level - 1)
 		}
+		expireIn(l.Level(level), below)
+	}
+	if entryQueue != "" {
+		expireIn(entryQueue, entryQueue)
 	}
 	headers["x-death"] = deaths
 	return exchange

@@ -21,21 +21,24 @@ func TestDeaths(t *testing.T) {
 	raw := newDelivery(l, &message{
 		due: start.Add(20 * time.Second), units: 20, exchange: l.Level(4), key: key,
 		publishing: amqp.Publishing{Headers: amqp.Table{"own": "header"}},
-	})
-	death := func(level int, exchange string, after time.Duration) amqp.Table {
+	}, "mailer")
+	entry := l.EntryQueue("mailer")
+	death := func(queue, exchange string, after time.Duration) amqp.Table {
 		return amqp.Table{
-			"count": int64(1), "reason": "expired", "queue": l.Level(level), "exchange": exchange,
+			"count": int64(1), "reason": "expired", "queue": queue, "exchange": exchange,
 			"routing-keys": []any{key}, "time": time.Unix(start.Add(after).Unix(), 0),
 		}
 	}
 	assert.Equal(t, amqp.Table{
-		"own":     "header",
-		"x-death": []any{death(2, l.Level(3), 20*time.Second), death(4, l.Level(4), 16*time.Second)},
+		"own": "header",
+		"x-death": []any{
+			death(entry, l.Level(1), 20*time.Second), death(l.Level(2), l.Level(3), 20*time.Second), death(l.Level(4), l.Level(4), 16*time.Second),
+		},
 
 		"x-first-death-queue": l.Level(4), "x-first-death-exchange": l.Level(4), "x-first-death-reason": "expired",
-		"x-last-death-queue": l.Level(2), "x-last-death-exchange": l.Level(3), "x-last-death-reason": "expired",
+		"x-last-death-queue": entry, "x-last-death-exchange": l.Level(1), "x-last-death-reason": "expired",
 	}, raw.Headers)
-	assert.Equal(t, l.Level(1), raw.Exchange)
+	assert.Equal(t, entry, raw.Exchange)
 	assert.Equal(t, key, raw.RoutingKey)
 	assert.Equal(t, "mail.due", l.ParseDelivery(raw).Destination)
 	assert.True(t, raw.Timestamp.IsZero())
@@ -45,7 +48,7 @@ func TestNoDelayLeavesNoTrace(t *testing.T) {
 	t.Parallel()
 	l, err := ladder.New(ladder.Config{Levels: 3})
 	require.NoError(t, err)
-	raw := newDelivery(l, &message{exchange: l.DeliveryExchange(), key: "0.0.0.work"})
+	raw := newDelivery(l, &message{exchange: l.DeliveryExchange(), key: "0.0.0.work"}, "work")
 	assert.Empty(t, raw.Headers)
 	assert.Equal(t, l.DeliveryExchange(), raw.Exchange)
 }

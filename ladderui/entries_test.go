@@ -19,7 +19,11 @@ func TestFaultPageNamesAFullQueue(t *testing.T) {
 		Arguments: map[string]any{"x-queue-type": "classic", "x-max-length": int64(1), "x-overflow": "reject-publish"},
 	}))
 	page := s.open("", true)
-	s.publish("order", "a", "b", "c")
+	route, err := s.operator.Ladder().Route(1, "order")
+	require.NoError(t, err)
+	for range 3 {
+		require.NoError(t, s.channel().Publish(route.Exchange, route.Key, false, false, amqp.Publishing{Expiration: "1"}))
+	}
 	page.sees("Queue orders does not take its messages: 2 waiting in front of it since 20") // by the script
 	page.sees("error: entry-stuck", "It is full", "rabbitmqctl eval", "no consumer")
 }
@@ -30,7 +34,9 @@ func TestFaultLongPageShowsABlockedLevel(t *testing.T) {
 	ch := s.channel()
 	_, err := ch.QueueDeclare("orders", true, false, false, false, amqp.Table{"x-max-length": 1, "x-overflow": "reject-publish"})
 	require.NoError(t, err)
-	require.NoError(t, s.operator.Ladder().Bind(testwait.Context(t), ch, "orders", "order")) // the operator would isolate it
+	key, err := s.operator.Ladder().BindingKey("order")
+	require.NoError(t, err)
+	require.NoError(t, ch.QueueBind("orders", key, s.operator.Ladder().DeliveryExchange(), false, nil)) // only a direct binding blocks a level
 	route, err := s.operator.Ladder().Route(1, "order")
 	require.NoError(t, err)
 	for range 41 {

@@ -45,7 +45,8 @@ const (
 	PathLevels Path = "levels"
 	// PathChain is the route through five levels or more.
 	PathChain Path = "chain"
-	// PathEntry is the route of a retry: through a level, and then a [ladder.Ladder.EntryQueue].
+	// PathEntry is the route to a permanent queue: through a level, the queue's splitter and its
+	// [ladder.Ladder.EntryQueue].
 	PathEntry Path = "entry"
 	// PathHolding is the route through a holding queue. It is tested only on RabbitMQ 4.4 and
 	// later, and only if [ladder.Config].MaxHoldingDelay is set.
@@ -165,22 +166,22 @@ func (c *canary) evaluateHolding() pathOutcome {
 }
 
 func (c *canary) evaluateEntry() pathOutcome {
-	switch fault := c.describeProblem(c.retryProbe); {
+	switch fault := c.describeProblem(c.entryProbe); {
 	case c.entrySetup.result != PathPassed:
 		return c.entrySetup
 	case fault != "" && c.describeProblem(c.report.Probes[0]) != "":
 		return pathOutcome{PathSkipped, "its message passes level 00, which has failed"}
 	case fault != "":
-		return pathOutcome{PathFailed, "a retry through " + c.entryName() + " " + fault}
-	case c.retryKeyLost:
-		return pathOutcome{PathFailed, "a retry through " + c.entryName() + " lost its routing key"}
+		return pathOutcome{PathFailed, "a message through " + c.entryName() + " " + fault}
+	case c.entryKeyLost:
+		return pathOutcome{PathFailed, "a message through " + c.entryName() + " lost its routing key"}
 	}
-	return pathOutcome{PathPassed, "a retry through level 00 and an entry queue"}
+	return pathOutcome{PathPassed, "a message through level 00, a splitter and an entry queue"}
 }
 
 // evaluateParking combines the results of two test messages. The first is unroutable and has no
 // delay. The second, strayProbe, is dead-lettered through an alternate exchange. Before that,
-// strayProbe travels along [PathEntry], so its result counts only if that path works.
+// strayProbe passes the entry queue of [PathEntry], so its result counts only if that path works.
 func (c *canary) evaluateParking(entry pathOutcome) pathOutcome {
 	switch fault := c.describeProblem(c.strayProbe); {
 	case c.parkingOutcome.result == PathFailed:

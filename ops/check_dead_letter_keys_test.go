@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
@@ -28,4 +29,17 @@ func TestDestinationsOfAnExchangeLoseNoKeyInItsNamesake(t *testing.T) {
 		d.checkDeadLetterKeys()
 		assert.Len(t, d.findings, findings, kind)
 	}
+}
+
+func TestKeysOfASplitterAreNoOriginalKeys(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{Levels: 3})
+	require.NoError(t, err)
+	d := &diagnosis{ladder: l, snapshot: snapshot.New()}
+	reason := func(source string) string {
+		return d.keyLossReason("shop", snapshot.DeadLetteringQueue{Bindings: []management.Binding{{Source: source, Key: "0.0.0.order"}}})
+	}
+	assert.NotEmpty(t, reason("events"))
+	assert.Empty(t, reason(entry.Of("other.3x1s", "shop").Splitter()))
+	assert.Empty(t, reason(entry.Of("other.3x1s", "shop").Presence()))
 }

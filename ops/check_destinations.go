@@ -35,13 +35,16 @@ func (d *diagnosis) checkDestinations() {
 			d.add(Warning, DestinationUnreachable, object, problem,
 				"Delete this binding. Bind the queue with `ladder bind`, or with the key that `Ladder.BindingKey` returns.")
 		}
+		if b.DestinationType == "exchange" && strings.Contains(b.Destination, canaryQueueInfix) {
+			continue // a canary's splitter goes away with its queue
+		}
 		if b.DestinationType == "exchange" && d.format.ViaExchanges {
 			d.checkBoundExchange(b, object)
 			continue
 		}
 		if b.DestinationType == "exchange" {
 			d.add(Warning, DestinationThroughExchange, object, "RabbitMQ counts it as a route even if that exchange leads to no queue. Messages are then lost or block a level, instead of being parked.",
-				"Bind the queues directly, with `ladder bind`.")
+				"Bind the queues themselves, with `ladder bind`.")
 			continue
 		}
 		d.checkDestinationQueue(b.Destination)
@@ -86,20 +89,13 @@ func (d *diagnosis) checkDestinationQueue(name string) {
 	}
 	d.checkedQueues[name] = true
 	object := phrase.Queue(name)
-	if _, exposed := slices.BinarySearch(d.unisolatedQueues, name); !exposed {
+	if _, exposed := slices.BinarySearch(d.directQueues, name); !exposed {
 		effect := " While it is down, its messages wait in its entry queue."
 		if d.behindSharedEntry[name] {
 			effect = " While it is down, messages that fall due for it are lost."
 		}
 		d.checkRunning(object, q, effect)
 		return
-	}
-	isolate := ""
-	if d.ladder.EntryQueue(name) != "" {
-		isolate = "Run " + commandline.For("isolate", name) + ", so that only its own messages wait. "
-		if d.snapshot.IsTemporary(q) {
-			isolate += "After this temporary queue is gone, its messages are parked until you run `ladder clean`. "
-		}
 	}
 	effect := blocksLevelText
 	if d.ladder.Config().QueueType == ladder.Classic {
@@ -111,7 +107,7 @@ func (d *diagnosis) checkDestinationQueue(name string) {
 	durableClassic := q.Type == "classic" && q.Durable && !q.Exclusive
 	if replicatedLadder && durableClassic && !ofCanary {
 		d.add(Warning, ClassicInCluster, object, "It is a classic queue, so it is down whenever its node is."+effect,
-			isolate+"A quorum queue survives the loss of a node. RabbitMQ cannot change the type of a queue, so replace it as docs/changes.md describes.")
+			d.directRemedy(name)+"A quorum queue survives the loss of a node. RabbitMQ cannot change the type of a queue, so replace it as docs/changes.md describes.")
 	}
 	if d.ladder.Config().QueueType == ladder.Classic && q.Type == "quorum" {
 		d.add(Warning, ClassicWithQuorum, object, "It is a quorum queue, but the ladder's are classic. Messages that fall due for it while the broker restarts are lost.",
@@ -125,7 +121,7 @@ func (d *diagnosis) checkDestinationQueue(name string) {
 	}
 	if d.snapshot.RejectsOnOverflow(q) && limit != "" && !ofCanary {
 		d.add(Warning, DestinationRejects, object, fmt.Sprintf("It rejects messages when it is full (%s). Once it has rejected %d messages, a level stands still for all destinations.", limit, snapshot.WorkerPrefetch),
-			isolate+"You can remove the limit or reject-publish, or set an alert on the queue's depth.")
+			d.directRemedy(name)+"You can remove the limit or reject-publish, or set an alert on the queue's depth.")
 	}
 }
 
@@ -171,6 +167,10 @@ func (d *diagnosis) destinationOf(r *topic.Route) string {
 		return strings.Join(rest, ".")
 	}
 	return r.Key
+}
+
+func (d *diagnosis) destinationOfKey(key string) string {
+	return d.destinationOf(&topic.Route{Key: key, Words: topic.WordsOf(key)})
 }
 
 func (d *diagnosis) checkUnboundDestinations(r *topic.Routes) {
@@ -241,20 +241,17 @@ func (d *diagnosis) checkStreams() {
 
 // unbindStreamRemedy says how to stop all deliveries to a stream, even of messages already due.
 func (d *diagnosis) unbindStreamRemedy(queue string) string {
-	arguments := []string{queue}
-	for _, w := range d.snapshot.DeliveryBindings(d.ladder) {
-		if w.Destination != queue || w.DestinationType != "queue" {
-			continue
-		}
-		if w.Isolated {
-			return "delete the stream's binding to exchange " + d.ladder.EntryQueue(queue)
-		}
-		arguments = append(arguments, d.destinationOf(&topic.Route{Key: w.Key, Words: topic.WordsOf(w.Key)}))
-	}
-	if len(arguments) == 1 {
+	bindings := d.bindingsByQueue[queue]
+	if len(bindings) == 0 {
 		return "unbind the stream from its exchange"
 	}
-	return "run " + commandline.For("unbind", arguments...)
+	remedy := "run " + commandline.For("unbind", append([]string{queue}, d.destinationsOf(bindings)...)...)
+	entryQueue, hasEntry := d.snapshot.Queue[d.ladder.EntryQueue(queue)]
+	mayHaveMessages := entryQueue.Held() > 0 || len(d.snapshot.DeadLetters.NodesWithoutWorkers) > 0
+	if hasEntry && mayHaveMessages {
+		remedy += ". To park the messages in its entry queue, also delete the stream's binding to exchange " + entryQueue.Name
+	}
+	return remedy
 }
 
 // checkSharedQueues finds queues that are also bound in a ladder with a different name.

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/ops/internal/policy"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
@@ -72,4 +73,19 @@ func TestDiagnosisOfThousandsOfDestinations(t *testing.T) {
 		require.Len(t, found[DestinationThroughExchange], 1)
 		assert.Contains(t, found[DestinationThroughExchange][0].Object, `"#.d0"`)
 	}
+}
+
+func TestRemedyForAStreamCoversItsEntryQueue(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{Levels: 1})
+	require.NoError(t, err)
+	names := entry.Of(l.String(), "log")
+	s := snapshot.New()
+	s.Bindings[l.DeliveryExchange()] = []management.Binding{{Destination: names.Splitter(), DestinationType: "exchange", Key: "*.events"}}
+	s.Bindings[names.Queue()] = []management.Binding{{Destination: "log", DestinationType: "queue"}}
+	d := &diagnosis{ladder: l, snapshot: s, bindingsByQueue: bindingsByQueue(l, s)}
+	s.Queue[names.Queue()] = management.Queue{Name: names.Queue()}
+	assert.Equal(t, "run `ladder unbind log events`", d.unbindStreamRemedy("log"))
+	s.Queue[names.Queue()] = management.Queue{Name: names.Queue(), DeadLettering: new(int64(1))}
+	assert.Contains(t, d.unbindStreamRemedy("log"), "delete the stream's binding to exchange "+names.Queue())
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/policy"
 )
@@ -32,13 +33,15 @@ func (d *diagnosis) checkFederation() {
 	owned := func(name string) bool {
 		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 	}
-	// These internal exchanges are named after the users' exchanges, but are never federated.
+	// These internal exchanges are named after the users' exchanges and queues, but are never federated.
 	var internal []string
 	for _, exchange := range s.Entries.Exchanges {
 		internal = append(internal, broker.ExchangesBefore(d.ladder, exchange)...)
 	}
 	for name := range s.Exchange {
-		if p := s.ExchangePolicy(name); owned(name) && !slices.Contains(internal, name) && federates(p) {
+		_, ofQueue := entry.Owner(d.ladder.String(), name)
+		isInternal := ofQueue || slices.Contains(internal, name)
+		if p := s.ExchangePolicy(name); owned(name) && !isInternal && federates(p) {
 			by(p.Title).exchanges = append(by(p.Title).exchanges, name)
 		}
 	}

@@ -52,7 +52,7 @@ func (d *diagnosis) checkStuckEntries() {
 			continue
 		}
 		q := s.Queue[e.Target]
-		problem := "It does not accept messages, or was full or down a short time ago."
+		problem := "It does not accept messages, or was full or down a short time ago, or the broker cannot keep up."
 		remedy := "Make sure that it has room for all waiting messages."
 		if q.Arguments["x-max-length"] != nil || q.Arguments["x-max-length-bytes"] != nil {
 			remedy = "Let its consumers empty it. Its limit is an argument, which cannot be raised, so a large backlog takes several tries."
@@ -173,7 +173,7 @@ func (d *diagnosis) stuckRemedy(c snapshot.Cause, full, stuck []string) string {
 	case len(d.snapshot.DeadLetters.NodesWithoutWorkers) > 0:
 		return workerCrashRemedy
 	case len(full) > 0 && d.ladder.EntryQueue(full[0]) != "":
-		remedy = "Run " + commandline.For("isolate", full...) + "."
+		remedy = strings.TrimSpace(strings.Join(mapSlice(full, d.directRemedy), ""))
 	case c == snapshot.NoCause:
 		remedy = "The inspection found no queue that refuses these messages now. A queue may have been full or down some minutes ago, or the broker may be overloaded: check its CPU, disk and log."
 	}
@@ -182,6 +182,9 @@ func (d *diagnosis) stuckRemedy(c snapshot.Cause, full, stuck []string) string {
 		remedy += " " + d.spareQueueRemedy("run "+commandline.For("bind", "SPARE", "DESTINATION")+
 			" for each destination that the old queue had, or for all if in doubt. Skip destinations that have no queue now, or SPARE takes their messages instead of the parking queue",
 			"run "+commandline.For("unbind", "SPARE", "DESTINATION")+" for each")
+		if broker.HasEntries(d.ladder) {
+			remedy += " `ladder clean` then deletes SPARE's entry queue."
+		}
 	}
 	return remedy + " " + d.restartWorkersRemedy(stuck...)
 }

@@ -15,7 +15,7 @@ type Cleaned struct {
 }
 
 // Clean deletes the [Leftovers] of deleted queues: each deleted queue's failed queue, entry queue
-// and bindings, and the exchanges that record its state. Clean keeps any queue that holds messages.
+// and the exchanges of its route. Clean keeps any queue that holds messages.
 // It also keeps a failed queue that has a consumer or a binding, is a dead-letter target, or is
 // named in Config.FailedQueues. Pending retries of a deleted queue are parked when they fall due.
 //

@@ -45,7 +45,7 @@ const (
 	// QueueDifferent is a queue of the ladder with the wrong type, arguments or properties.
 	QueueDifferent Code = "queue-different"
 	// BindingMissing is a missing binding within the ladder or to one of Report.Exchanges, or a
-	// [ladder.Ladder.EntryQueue] that leads to no queue.
+	// [ladder.Ladder.EntryQueue] or a splitter that leads to no queue.
 	BindingMissing Code = "binding-missing"
 	// BindingSurplus is a binding that the ladder did not declare, on one of its level exchanges,
 	// holding exchanges or its exchange for unroutable messages.
@@ -106,9 +106,8 @@ const (
 	// EntryStuck is a queue that refuses due messages. They pile up in its
 	// [ladder.Ladder.EntryQueue]. It is also reported for one of Report.Exchanges.
 	EntryStuck Code = "entry-stuck"
-	// IsolationInterrupted is a queue for which [Operator.Isolate] did not finish.
-	IsolationInterrupted Code = "isolation-interrupted"
 	// DestinationDoubled is a queue that gets messages both directly and through its entry queue.
+	// Usually the queue has a direct binding beside its splitter, possibly with a wildcard.
 	DestinationDoubled Code = "destination-doubled"
 	// Leftovers are the entry queues, marker exchanges and empty failed queues that deleted queues
 	// have left behind; see [Operator.Clean]. The code also names the routes of short-lived queues
@@ -138,8 +137,8 @@ const (
 	// the finding.
 	BrokerRestarted Code = "broker-restarted"
 	// ClassicInCluster is a destination's classic queue on a cluster. It is down whenever its node
-	// is. A queue behind an entry queue is not reported; see [Operator.Isolate]. On RabbitMQ 3,
-	// Report.Notes names the classic queues behind Report.Exchanges.
+	// is. A queue behind an entry queue is not reported. On RabbitMQ 3, Report.Notes names the
+	// classic queues behind Report.Exchanges.
 	ClassicInCluster Code = "classic-in-cluster"
 	// ClassicWithQuorum is a classic ladder with a quorum queue as a destination.
 	ClassicWithQuorum Code = "classic-with-quorum"
@@ -151,8 +150,8 @@ const (
 	// DestinationThroughExchange is an exchange that is bound to the delivery exchange. In other
 	// libraries' formats such an exchange is normal, and is reported only if it leads to no queue.
 	DestinationThroughExchange Code = "destination-through-exchange"
-	// DestinationRejects is a bound queue that rejects messages when it is full, and is not
-	// isolated; see [Operator.Isolate].
+	// DestinationRejects is a queue that rejects messages when it is full, and is bound directly.
+	// Report.Notes names all permanent queues that are bound directly.
 	DestinationRejects Code = "destination-rejects"
 	// DestinationOverlap is a binding of the delivery exchange that also matches messages for
 	// another destination, or retries of another queue. In one of Report.Exchanges or behind it, it

@@ -18,13 +18,13 @@ type bindCommand struct{ bindArguments }
 
 func (bindCommand) Help() string {
 	return `Consumers of this library bind their queues themselves. Use this command for other consumers, and for repairs.
-A queue with a length limit and reject-publish can delay other queues while it is full. If you set --management-url, the command
-therefore isolates such a queue when it binds it for the first time. After "ladder isolate --all", it also isolates any other
-queue that is not bound yet and has no consumers.
+Delayed messages pass through the queue's entry queue, so a queue that is full, down or deleted delays no others. The command
+moves a direct binding of these destinations to that route. If the broker refuses the route, the command warns and binds the
+queue directly. After "ladder isolate --all", it also isolates a permanent queue that has no entry queue yet.
 
-A classic queue that is auto-delete, is not durable or expires within an hour is bound through the shared entry queue, so that
-its deletion cannot stop the ladder, unless it is isolated or has a length limit with reject-publish. The last hop from the
-shared entry queue is at most once.
+A classic queue that is auto-delete, is not durable or expires within an hour is bound through the shared entry queue, whose
+last hop is at most once. Other temporary queues are bound directly. A temporary queue gets its own entry queue if it is
+isolated, or if its arguments have a length limit and reject-publish.
 
 Examples:
   ladder bind mailer email.delivery email.digest`

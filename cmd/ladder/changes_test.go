@@ -92,7 +92,7 @@ func TestChangeRenamesADestination(t *testing.T) {
 // withAndWithoutIsolation runs a test for both ways in which messages reach a queue.
 func withAndWithoutIsolation(t *testing.T, levels int, test func(s *changingService)) {
 	t.Helper()
-	for _, way := range []string{"direct", "isolated"} {
+	for _, way := range []string{"default", "isolated"} {
 		t.Run(way, func(t *testing.T) {
 			t.Parallel()
 			s := newChangingService(t, levels)

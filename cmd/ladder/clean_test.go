@@ -23,6 +23,7 @@ func TestFaultCleanEndsTheFinding(t *testing.T) {
 	assert.Equal(t, `queue pod-1.failed is deleted
 queue ladder.5x100ms.level-entry.pod-1 is deleted
 exchange ladder.5x100ms.level-entry.pod-1 is deleted
+exchange ladder.5x100ms.buffer.pod-1 is deleted
 `, r.out)
 	r = do("verify")
 	assert.Equal(t, exitOK, r.code, r.out)

@@ -62,19 +62,16 @@ func TestActionsOnMessagesAreNoted(t *testing.T) {
 
 func TestActionsOnQueuesAreNoted(t *testing.T) {
 	t.Parallel()
-	flags, address := at(t)
+	flags, _ := at(t)
 	do := succeeding(t, append(flags, "--levels=1", "--operator=deploy"))
 	do("declare --journal --consumer inbox=a")
 	do("pause inbox --note outage")
 	do("pause inbox --for 90m")
 	do("resume inbox --note over")
 	do("isolate --all --note safer")
-	_, err := channel(t, address).QueueDeclare("new", true, false, false, false, nil)
-	require.NoError(t, err)
-	do("bind new b")
 	assert.Equal(t, []string{
 		"deploy|pause|inbox|1||outage", "deploy|pause|inbox|1|for 1h30m|", "deploy|resume|inbox|1||over",
-		"deploy|isolate||1|all queues|safer", "deploy|isolate|new|1||part of ladder bind",
+		"deploy|isolate||1|all queues|safer",
 	}, actionsOf(t, do("actions -o json")))
 }
 

@@ -10,19 +10,18 @@ import (
 
 type isolateCommand struct {
 	Queues []string `arg:"" optional:"" help:"The queues. They must exist."`
-	All    bool     `help:"Isolate all bound queues except temporary ones. Queues that consumers create or ladder bind adds later are then isolated, too."`
+	All    bool     `help:"Isolate all bound queues except temporary ones. Queues that are first bound later are then isolated, too."`
 	Force  bool     `xor:"how" help:"Isolate the queue whatever consumers it has. They must never bind the queue to the ladder."`
-	Undo   bool     `xor:"how" help:"End the isolation: bind the destinations directly to the queues again."`
+	Undo   bool     `xor:"how" help:"End the isolation: undelayed messages go straight to the queues again."`
 	noteFlag
 }
 
 func (isolateCommand) Help() string {
-	return `Sends all messages from the ladder to a queue through its entry queue, which stands in front of it. While the queue is full
-or down, its messages wait there, and do not delay those of other queues. Programs can keep running. The command needs
-the management API.
+	return `Sends undelayed messages through a queue's entry queue, as delayed ones go anyway. While the queue is full or down, a
+publish then succeeds, and its message waits there. Programs can keep running. The command needs the management API.
 
-If a program binds an isolated queue directly to the ladder, each message arrives twice. The command therefore refuses a queue
-with consumers that might do so, such as those of another library, unless you pass --force.
+The command also moves the queue's direct bindings to that route. If a program makes such a binding again, each message arrives
+twice. The command therefore refuses a directly bound queue with consumers of another library, unless you pass --force.
 
 Examples:
   ladder isolate --all
@@ -51,7 +50,7 @@ func (c *isolateCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 		Undo:   c.Undo,
 		Progress: func(done, total int) {
 			if done == 1 && total > 1 {
-				show, end = startProgress(stdio.err, fmt.Sprintf("switching %d queues, done:", total))
+				show, end = startProgress(stdio.err, fmt.Sprintf("changing %d queues, done:", total))
 			}
 			show(done)
 		},
@@ -67,7 +66,7 @@ func (c *isolateCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	}
 	state := "isolated"
 	if c.Undo {
-		state = "not isolated, and can delay other queues"
+		state = "not isolated"
 	}
 	for _, queue := range queues {
 		fmt.Fprintf(stdio.out, "%s is %s\n", queue, state)

@@ -62,7 +62,7 @@ type commandLine struct {
 	Bind    bindCommand    `cmd:"" group:"Setup and test" help:"Bind a queue to destinations."`
 	Unbind  unbindCommand  `cmd:"" group:"Setup and test" help:"Remove bindings of a queue to destinations."`
 
-	Isolate isolateCommand `cmd:"" group:"Maintenance" help:"Keep a queue that is full or down from delaying other queues."`
+	Isolate isolateCommand `cmd:"" group:"Maintenance" help:"Let undelayed messages wait while a queue is full or down."`
 	Realign realignCommand `cmd:"" group:"Maintenance" help:"Bring late messages back on time after the broker was down."`
 	Clean   cleanCommand   `cmd:"" group:"Maintenance" help:"Delete the empty entry and failed queues of queues that are gone."`
 	Move    moveCommand    `cmd:"" group:"Maintenance" help:"Move all waiting messages to another ladder."`

@@ -118,10 +118,9 @@ func TestStatusNamesMishaps(t *testing.T) {
 				s.send(1)
 			},
 		},
-		"isolated queue is full": {
+		"queue is full": {
 			code: "entry-stuck", says: "queue mailer: It is full",
 			cause: func(s *mishapFixture) {
-				s.do("isolate mailer")
 				s.setPolicy("^mailer$", map[string]any{"max-length": 1, "overflow": "reject-publish"})
 				s.send(100)
 			},

@@ -229,7 +229,8 @@ func tearDown(conn *amqp.Connection, l *ladder.Ladder, queue string) {
 	defer cancel()
 	ch, err := conn.Channel()
 	if err == nil {
-		err = errors.Join(l.Remove(ctx, ch, ladder.Force()), ch.ExchangeDelete(l.EntryQueue(queue), false, false))
+		err = errors.Join(l.Remove(ctx, ch, ladder.Force()), ch.ExchangeDelete(l.EntryQueue(queue), false, false),
+			ch.ExchangeDelete(l.String()+".buffer."+queue, false, false))
 		for _, name := range []string{l.EntryQueue(queue), queue, ladder.FailedQueue(queue)} {
 			_, failed := ch.QueueDelete(name, false, false, false)
 			err = errors.Join(err, failed)

@@ -52,9 +52,9 @@ func TestRun(t *testing.T) {
 		`(?m)^lateness +p50 \d+\.\d ms, p99 \d+\.\d ms, max \d+\.\d ms$`,
 		// The ladder's, the inbox and its failed queue, the seven exchanges of each virtual host,
 		// the inbox's binding for retries, and one of each queue to the default exchange. The
-		// inbox's entry is a queue, an exchange and two more bindings.
-		`(?m)^objects before +12 queues, 18 exchanges, 61 bindings$`,
-		`(?m)^objects after +12 queues, 18 exchanges, 61 bindings: unchanged$`,
+		// inbox's route is a queue, three exchanges and five more bindings.
+		`(?m)^objects before +12 queues, 20 exchanges, 64 bindings$`,
+		`(?m)^objects after +12 queues, 20 exchanges, 64 bindings: unchanged$`,
 		`(?m)^  counted +in the virtual host, by the management API$`,
 	} {
 		assert.Regexp(t, want, out.String())

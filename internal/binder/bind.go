@@ -1,245 +1,257 @@
 package binder
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	amqp "github.com/rabbitmq/amqp091-go"
-
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/route"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
+// ErrOtherRoute means that destinations were not bound, because the broker refuses the route that
+// the queue has.
+var ErrOtherRoute = errors.New("not bound, because a direct binding beside the queue's route would double its messages")
+
+// sharedDrainTime is how long a message may need to leave the shared entry queue.
+const sharedDrainTime = 250 * time.Millisecond
+
 // Bind routes the destinations, and the consumer's own retries, to the consumer's queue. Unless
-// DeferEntry has postponed this step, Bind also declares the entry queue, a buffer in front of the
-// consumer's queue. An "isolated" queue gets all its messages through that buffer, so its
-// destinations are bound to the entry queue instead.
+// DeferEntry has postponed that step, Bind also declares the entry queue.
 func (b *Binder) Bind(ctx context.Context, on *session.Session, destinations []string) error {
-	return b.bind(ctx, on, destinations, b.bindEntry)
+	return b.bind(ctx, on, destinations, b.declareEntry)
 }
 
-func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []string, bindEntry func(context.Context, *session.Session) error) (err error) {
+// Start is like Bind, but does not wait if other routes can't be removed yet. Call Finish next, even
+// if Start fails.
+func (b *Binder) Start(ctx context.Context, on *session.Session, destinations []string) error {
+	b.update(func(s *state) { s.overlap.mayPostpone = true })
+	defer b.update(func(s *state) { s.overlap.mayPostpone = false })
+	return b.Bind(ctx, on, destinations)
+}
+
+func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []string, bindEntry func(context.Context, session.Caller) error) (err error) {
 	defer func() {
-		b.bindFailed.Store(err != nil)
+		b.update(func(s *state) { s.bindFailed = err != nil })
 		if err == nil {
-			on.KnownBindings(b.names.Ladder).AddQueue(b.queue)
+			on.KnownBindings(b.queue.Names.Ladder).AddQueue(b.queue.Name)
 		}
 	}()
-	b.usesShared.Store(false)
-	direct, movable := b.splitDestinations(destinations)
-	// Bind the direct destinations first. They include RetryDestination, which waiting retries and
+	direct, routed, invalid := b.keysOf("bind", destinations)
+	// Bind the direct keys first. They include that of RetryDestination, which waiting retries and
 	// consumers without an entry queue need. A failure means that the ladder was removed, or that
 	// the user lacks permission to bind the queue. In both cases an entry queue would be useless.
-	err = b.bindEach(ctx, on, b.queue, direct)
+	err = b.bindDirectly(ctx, on, append([]string{b.retryKey()}, direct...))
 	if err != nil && !errors.Is(err, session.ErrAccessRefused) {
 		return err
 	}
-	if err == nil && !b.ladderHasEntries() && len(destinations) > 0 {
-		b.warnBoundDirectly(errNoEntries)
-	}
-	if err == nil && b.ladderHasEntries() && !b.entryDeferred.Load() {
+	if err == nil && b.ladderHasEntries() && !b.IsDeferred() {
+		if err := b.isolateIfNew(ctx, on); err != nil {
+			return err
+		}
 		if err := bindEntry(ctx, on); err != nil {
 			return err
 		}
+		b.warnIfEntryRefused()
 	}
-	return errors.Join(err, b.bindDestinations(ctx, on, movable))
+	if err == nil && len(destinations) > 0 {
+		b.warnIfLadderHasNoEntries()
+	}
+	return errors.Join(invalid, err, b.BindKeys(ctx, on, routed))
 }
 
-// splitDestinations divides the destinations into two groups. Direct destinations are always bound
-// to the consumer's queue. `ladder isolate` can rebind the movable ones to the entry queue.
-func (b *Binder) splitDestinations(destinations []string) (direct, movable []string) {
-	direct = []string{b.ladder.RetryDestination(b.queue)}
-	for _, destination := range destinations {
-		isEntry := destination == b.entryDestination
-		switch {
-		case !b.ladderHasEntries(), entry.IsRetry(destination) && !isEntry:
-			direct = append(direct, destination)
-		case !isEntry:
-			movable = append(movable, destination)
+// BindDestinations is like Bind, for a queue that may have no consumer of ours. It binds nothing for
+// retries, and declares the entry queue only if the route needs it.
+func (b *Binder) BindDestinations(ctx context.Context, on session.Caller, destinations []string) error {
+	direct, routed, invalid := b.keysOf("bind", destinations)
+	if len(routed) > 0 {
+		// Declare nothing for a queue or a ladder that is missing.
+		err := on.Pipeline(ctx, declare.QueueExistsRequest(b.queue.Name), declare.ExchangeExistsRequest(b.queue.Delivery))
+		if err := declare.WrapError("bind queue "+b.queue.Name, err); errors.Is(err, session.ErrMissing) {
+			return errors.Join(invalid, err)
+		}
+		if err := b.isolateIfNew(ctx, on); err != nil {
+			return err
 		}
 	}
-	return direct, movable
+	return errors.Join(invalid, b.bindDirectly(ctx, on, direct), b.BindKeys(ctx, on, routed))
 }
 
-func (b *Binder) bindEntry(ctx context.Context, on *session.Session) error {
-	if b.entryRefused.Load() {
+// keysOf returns the binding keys of the valid destinations. The direct keys always lead straight to
+// the queue, and the routed ones take the queue's route.
+func (b *Binder) keysOf(verb string, destinations []string) (direct, routed []string, invalid error) {
+	for _, destination := range destinations {
+		switch key, err := b.ladder.BindingKey(destination); {
+		case err != nil:
+			invalid = errors.Join(invalid, b.destinationError(verb, destination, err))
+		case !b.ladderHasEntries():
+			direct = append(direct, key)
+		case destination == b.entryDestination: // it is bound when the entry queue is declared
+		case entry.IsRetry(destination):
+			direct = append(direct, key)
+		default:
+			routed = append(routed, key)
+		}
+	}
+	return direct, routed, invalid
+}
+
+func (b *Binder) retryKey() string {
+	key, _ := b.ladder.BindingKey(b.ladder.RetryDestination(b.queue.Name)) // a retry destination is always valid
+	return key
+}
+
+func (b *Binder) entryKey() string {
+	key, _ := b.ladder.BindingKey(b.entryDestination) // this destination is valid in every ladder
+	return key
+}
+
+func (b *Binder) bindDirectly(ctx context.Context, on session.Caller, keys []string) error {
+	var steps [][]route.Step
+	for _, key := range keys {
+		steps = append(steps, []route.Step{b.queue.BindDirect(key)})
+	}
+	return b.sendAll(ctx, on, "bind", keys, steps)
+}
+
+// BindKeys gives binding keys the queue's route, and removes their other routes. If the broker
+// refuses the route's objects, BindKeys takes the next best route.
+func (b *Binder) BindKeys(ctx context.Context, on session.Caller, keys []string) error {
+	if len(keys) == 0 {
 		return nil
 	}
-	err := b.entries.Declare(ctx, on)
-	if errors.Is(err, session.ErrMissing) {
+	facts, err := b.readFacts(ctx, on)
+	if err != nil {
 		return err
 	}
-	return b.recordEntryResult(err)
-}
-
-// bindDestinations binds destinations to the consumer's queue, or to the entry queue if the
-// consumer's queue is isolated. If `ladder isolate` changes the isolation meanwhile, the new
-// bindings are moved to the other queue.
-//
-// Otherwise a binding is removed only right after the one that replaces it. An unbind could reach
-// the broker late, after the isolation has changed, and would then remove the only binding.
-func (b *Binder) bindDestinations(ctx context.Context, on *session.Session, destinations []string) error {
-	if len(destinations) == 0 {
-		return nil
+	plan := b.queue.Plan(facts, keys)
+	if plan.Route == route.None {
+		refusal := b.Refusal()
+		b.ForgetRefusals() // the next renewal must try the queue's route again
+		return fmt.Errorf("ladder: bind queue %s: %w: %w", b.queue.Name, ErrOtherRoute, refusal)
 	}
-	l := b.ladder
-	asked := time.Now()
-	isolated, err := b.isIsolated(ctx, on)
-	if errors.Is(err, session.ErrAccessRefused) {
-		// Record the refusal, so that operators can see that the consumer bypasses the entry queue.
-		_ = b.recordEntryResult(err)
-		b.warnBoundDirectly(err)
-		return b.bindEach(ctx, on, b.queue, destinations)
+	if b.needsOverlap(on, plan.Route) {
+		err = b.followWithOverlap(ctx, on, plan, keys)
+	} else {
+		err = b.follow(ctx, on, plan, keys)
 	}
-	// Even a consumer that stops must check the isolation again, or the queue could stay bound twice.
-	completing := session.Uninterrupted(ctx)
-	for switched := false; err == nil; switched = true {
-		to, other := b.queue, b.names.Queue()
-		if isolated {
-			to, other = other, to
-		}
-		var failed error
-		switch {
-		case switched:
-			failed = declare.ForEach(completing, on, destinations, func(ch *amqp.Channel, destination string) error {
-				if err := l.Bind(ctx, ch, to, destination); err != nil {
-					return err
-				}
-				return l.Unbind(ctx, ch, other, destination)
-			})
-		case isolated:
-			failed = b.bindEach(ctx, on, to, destinations)
-		default:
-			failed = b.BindUnisolated(ctx, on, destinations)
-		}
-		if !switched && failed == nil && since(asked) < entry.BindingTime/4 {
-			// Binding was quick, so the isolation needs no second check. A `ladder isolate` that
-			// has just started waits for entry.BindingTime, and will then find these bindings.
-			return nil
-		}
-		before := isolated
-		if isolated, err = b.isIsolated(completing, on); err == nil && isolated == before {
-			return failed
-		}
+	if errors.Is(err, errRouteRefused) {
+		return b.BindKeys(ctx, on, keys)
+	}
+	b.update(func(s *state) { s.route = plan.Route })
+	if refusal := b.Refusal(); err == nil && plan.Route == route.Direct && refusal != nil {
+		b.warnBoundDirectly(facts.Kind, refusal)
 	}
 	return err
 }
 
-// since is time.Since, but also counts the time for which the machine was suspended.
-func since(t time.Time) time.Duration { return max(time.Since(t), time.Since(t.Round(0))) }
+// errRouteRefused means that a refusal was recorded, and that no key was bound.
+var errRouteRefused = errors.New("the route was refused")
 
-// Unbind removes destinations from the queue and from its entry queue.
-func (b *Binder) Unbind(ctx context.Context, on *session.Session, destinations []string) error {
-	isolated, err := b.isIsolated(ctx, on) // waits for `ladder isolate`, which would restore the bindings
-	if err != nil {
+// follow sends the steps of a plan.
+func (b *Binder) follow(ctx context.Context, on session.Caller, plan route.Plan, keys []string) error {
+	operation := "bind queue " + b.queue.Name
+	if plan.Route.HasSplitter() && !b.HasEntry() {
+		if err := b.DeclareEntry(ctx, on); err != nil {
+			return err
+		}
+		if !b.HasEntry() {
+			return errRouteRefused
+		}
+	}
+	prepare := requestsFor(on, plan.Prepare)
+	if plan.Route == route.Shared {
+		prepare = slices.Concat([]session.Request{declare.ExchangeExistsRequest(b.queue.Delivery)}, b.entries.Shared(), prepare)
+	}
+	all := slices.Concat(prepare, requestsFor(on, slices.Concat(plan.Keys...)))
+	err := declare.Batch(ctx, on, operation, all, func() error {
+		// Another program's check can delete an exchange before it is bound. This declares it again.
+		if err := on.Pipeline(ctx, prepare...); err != nil {
+			return b.recordRefusal(plan.Route, declare.WrapError(operation, err))
+		}
+		return b.sendEach(ctx, on, "bind", keys, plan.Keys)
+	})
+	if err != nil || len(plan.Finish) == 0 {
 		return err
 	}
-	entryDestinations := destinations
-	if slices.Contains(destinations, b.ladder.RetryDestination(b.queue)) {
-		entryDestinations = append(slices.Clone(destinations), b.entryDestination)
+	if err := await.Sleep(ctx, sharedDrainTime); err != nil {
+		return err
 	}
-	from := func(queue string, destinations []string) error {
-		return on.Do(ctx, func(ch *amqp.Channel) error { return b.ladder.Unbind(ctx, ch, queue, destinations...) })
-	}
-	if err = from(b.names.Queue(), entryDestinations); !isolated && errors.Is(err, session.ErrAccessRefused) {
-		err = nil
-	}
-	return cmp.Or(from(b.queue, destinations), err)
+	return declare.WrapError(operation, on.Pipeline(ctx, requestsFor(on, plan.Finish)...))
 }
 
-// ErrSwitching means that bindings cannot change now, because `ladder isolate` is moving them.
-var ErrSwitching = errors.New("`ladder isolate` is running: if it was interrupted, run it again")
-
-// isIsolated reports whether the destinations must be bound to the entry queue. If `ladder isolate`
-// is moving the bindings, isIsolated waits up to ten seconds for that command to finish.
-func (b *Binder) isIsolated(ctx context.Context, on *session.Session) (bool, error) {
-	maxWait := 10 * time.Second
-	if deadline, ok := ctx.Deadline(); ok {
-		maxWait = min(maxWait, time.Until(deadline)/2)
+// recordRefusal returns errRouteRefused if err says that the broker refuses a route's objects.
+func (b *Binder) recordRefusal(r route.Route, err error) error {
+	if !session.Refused(err) || errors.Is(err, session.ErrMissing) {
+		return err
 	}
-	began := time.Now()
-	switching, isolated, err := b.readMarks(ctx, on)
-	for switching {
-		if time.Since(began) > maxWait || await.Sleep(ctx, 100*time.Millisecond) != nil {
-			return false, fmt.Errorf("ladder: the bindings of queue %s cannot change: %w", b.queue, ErrSwitching)
+	b.update(func(s *state) {
+		s.refusal = err
+		if r == route.Shared {
+			s.facts.Refused.Shared = true
+		} else {
+			s.facts.Refused.Splitter = true
 		}
-		if switching, err = b.names.Switching().Exists(ctx, on, true); !switching && err == nil {
-			isolated, err = b.names.Isolated().Exists(ctx, on, !b.isolated.Load())
-		}
-	}
-	if err != nil {
-		return false, err
-	}
-	b.isolated.Store(isolated)
-	b.isolatedKnown.Store(true)
-	if isolated && (b.entryRefused.Load() || b.entryDeferred.Load()) {
-		// A marker exchange says that the queue is isolated. If there is no entry queue, the marker
-		// is stale and must go. This has two causes: declaring the entry queue can fail after the
-		// marker was set, and the marker survives the deletion of the consumer's queue.
-		if err = b.CheckEntryExists(ctx, on); errors.Is(err, session.ErrMissing) {
-			return false, b.names.Isolated().Clear(ctx, on)
-		}
-	}
-	return isolated, err
+	})
+	return errRouteRefused
 }
 
-// readMarks checks whether two marker exchanges exist. One means that `ladder isolate` is moving
-// the bindings, the other that the queue is isolated. If nothing has changed since the last check,
-// readMarks takes one round trip.
-func (b *Binder) readMarks(ctx context.Context, on *session.Session) (switching, isolated bool, err error) {
-	expected := b.isolated.Load()
-	switch err = on.Pipeline(ctx, b.names.Switching().Is(false), b.names.Isolated().Is(expected)); {
-	case b.names.Isolated().Refuses(err, expected):
-		return false, !expected, nil
-	case !session.ChannelRefused(err):
-		return false, expected, declare.WrapError("look for exchange "+string(b.names.Switching()), err)
+// Unbind removes all routes of the destinations. A user who may only bind directly can't remove the
+// other routes, which is an error only if the queue is seen to have one.
+func (b *Binder) Unbind(ctx context.Context, on session.Caller, destinations []string) error {
+	direct, routed, invalid := b.keysOf("unbind", destinations)
+	keys := slices.Concat(direct, routed)
+	var steps [][]route.Step
+	for _, key := range keys {
+		steps = append(steps, []route.Step{b.queue.UnbindDirect(key)})
 	}
-	if switching, err = b.names.Switching().Exists(ctx, on, false); switching || err != nil {
-		return switching, false, err
+	err := errors.Join(invalid, b.sendAll(ctx, on, "unbind", keys, steps))
+	endsRetries := slices.Contains(direct, b.retryKey()) || slices.Contains(destinations, b.entryDestination)
+	if b.ladderHasEntries() && endsRetries {
+		routed = append(routed, b.entryKey())
 	}
-	isolated, err = b.names.Isolated().Exists(ctx, on, expected)
-	return false, isolated, err
+	steps = nil
+	for _, key := range routed {
+		steps = append(steps, b.queue.UnbindIndirect(key))
+	}
+	indirect := b.sendAll(ctx, on, "unbind", routed, steps)
+	if errors.Is(indirect, session.ErrAccessRefused) && !b.mayHaveIndirectRoute(ctx, on) {
+		b.logger.Warn("ladder: this user may remove only direct bindings, so the queue stays bound if another user has given it another route",
+			"queue", b.queue.Name, "error", indirect)
+		return err
+	}
+	return errors.Join(err, indirect)
 }
 
-// bindEach binds destinations to a queue. If the broker refuses one, the others are still bound.
-func (b *Binder) bindEach(ctx context.Context, on *session.Session, queue string, destinations []string) error {
-	oneByOne := func() error {
-		return declare.ForEach(ctx, on, destinations, func(ch *amqp.Channel, destination string) error {
-			return b.ladder.Bind(ctx, ch, queue, destination)
-		})
-	}
-	requests := make([]session.Request, len(destinations))
-	for i, destination := range destinations {
-		key, err := b.ladder.BindingKey(destination)
-		if err != nil {
-			return oneByOne()
-		}
-		requests[i] = declare.BindRequest(b.ladder.DeliveryExchange(), key, queue)
-	}
-	return declare.Batch(ctx, on, "bind queue "+queue, requests, oneByOne)
+// mayHaveIndirectRoute reports false if each of the queue's marks is missing or hidden from the user.
+func (b *Binder) mayHaveIndirectRoute(ctx context.Context, on session.Caller) bool {
+	names := b.queue.Names
+	return slices.ContainsFunc([]string{names.Splitter(), names.Presence(), string(names.Isolated())}, func(exchange string) bool {
+		return !session.Refused(on.Pipeline(ctx, declare.ExchangeExistsRequest(exchange)))
+	})
 }
 
-// SetBindErr stores the result of binding the queue. It logs only the first of consecutive errors.
-func (b *Binder) SetBindErr(err error) {
-	b.mu.Lock()
-	isFirst := err != nil && b.bindErr == nil
-	b.bindErr = err
-	b.mu.Unlock()
-	if isFirst {
-		b.logger.Error("ladder: binding the queue failed, messages without a binding are parked",
-			b.hints.Attributes(err, "queue", b.queue, "error", err)...)
+var errNoEntries = errors.New("the ladder has no entry queues: unbind the queue before it is deleted")
+
+func (b *Binder) warnIfLadderHasNoEntries() {
+	if kind := b.current().facts.Kind; !b.ladderHasEntries() && kind == route.ShortLived {
+		b.warnBoundDirectly(kind, errNoEntries)
 	}
 }
 
-// BindErr returns why the last attempt to bind the queue failed, or nil.
-func (b *Binder) BindErr() error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.bindErr
+// warnBoundDirectly logs the risk of a direct binding once.
+func (b *Binder) warnBoundDirectly(kind route.Kind, reason error) {
+	message := "ladder: queue is bound directly, so it delays the messages of all others while it is full or down"
+	if kind == route.ShortLived {
+		message = "ladder: short-lived queue is bound directly, so its deletion can stop the ladder for all destinations"
+	}
+	b.warnDirectOnce.Do(func() {
+		b.logger.Warn(message, b.hints.Attributes(reason, "queue", b.queue.Name, "reason", suggest.WithRemedy(reason))...)
+	})
 }

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/route"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/stagger"
 	"github.com/rabbitladder/ladder/internal/suggest"
@@ -23,15 +25,28 @@ import (
 const (
 	defaultCheckInterval = 20 * time.Second
 	defaultRenewInterval = 2 * time.Minute
+	// defaultFirstRenewal is how long after its start a consumer renews a route with a splitter. Another
+	// program may have looked for the marks just before they changed, and added a direct binding.
+	defaultFirstRenewal = 2 * time.Second
 	// renewalCallsPerSecond limits the broker calls with which all consumers in a Group check and
 	// renew their bindings. With many queues or destinations, each consumer does both less often.
 	renewalCallsPerSecond = 15
 )
 
-// SetRenewInterval overrides both default intervals. Tests call it before the consumer runs.
+// A Group is the state that the Binders of one Connection share. The zero value is ready for use.
+type Group struct {
+	renewals stagger.Schedule
+
+	mu      sync.Mutex
+	marks   map[string]*markState
+	running []*Binder // one element for each running call of KeepBound
+}
+
+// SetRenewInterval overrides all default intervals. Tests call it before the consumer runs.
 func (b *Binder) SetRenewInterval(d time.Duration) {
 	b.checkInterval = d
 	b.renewInterval = d
+	b.firstRenewal = d
 }
 
 // SetCheckInterval overrides defaultCheckInterval. Tests call it before the consumer runs.
@@ -57,7 +72,7 @@ func (g *Group) Renew(ladder string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, b := range g.running {
-		if b.names.Ladder == ladder {
+		if b.queue.Names.Ladder == ladder {
 			b.renewal.Request()
 		}
 	}
@@ -80,7 +95,7 @@ func (g *Group) join(b *Binder) (leave func()) {
 func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destinations []string) {
 	leave := b.group.join(b)
 	defer leave()
-	defer on.KnownBindings(b.names.Ladder).RemoveQueue(b.queue)
+	defer on.KnownBindings(b.queue.Names.Ladder).RemoveQueue(b.queue.Name)
 	go b.requestRenewals(ctx, on, destinations)
 	for await.Signal(ctx, b.renewal) {
 		done, err := on.AcquireStartSlot(ctx) // Group.Renew can wake hundreds of consumers
@@ -89,10 +104,11 @@ func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destination
 		}
 		err = b.bind(session.InBackground(ctx), on, destinations, b.renewEntry)
 		done()
+		b.update(func(s *state) { s.renewed = true })
 		if ctx.Err() == nil && errors.Is(err, session.ErrMissing) {
-			on.KnownBindings(b.names.Ladder).Clear()
+			on.KnownBindings(b.queue.Names.Ladder).Clear()
 		}
-		reportable := err == nil || session.Refused(err) || errors.Is(err, ErrSwitching)
+		reportable := err == nil || session.Refused(err)
 		if ctx.Err() == nil && reportable {
 			b.SetBindErr(err)
 		}
@@ -104,7 +120,11 @@ func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destination
 func (b *Binder) requestRenewals(ctx context.Context, on *session.Session, destinations []string) {
 	slot := b.group.renewals.Join(b.renewalCalls(destinations))
 	defer slot.Leave()
-	if !b.bindFailed.Load() {
+	if s := b.current(); s.route.HasSplitter() && !s.renewed {
+		first := time.AfterFunc(b.firstRenewal, b.renewal.Request)
+		defer first.Stop()
+	}
+	if !b.current().bindFailed {
 		_ = await.Sleep(ctx, b.checkInterval) // the queue has just been bound
 	}
 	// A random start spreads the renewals of consumers that have started together.
@@ -119,7 +139,7 @@ func (b *Binder) requestRenewals(ctx context.Context, on *session.Session, desti
 		if due {
 			elapsed = 0
 		}
-		if due || b.bindFailed.Load() || !b.checkRoute(ctx, on) {
+		if due || b.current().bindFailed || !b.checkRoute(ctx, on) {
 			b.renewal.Request()
 		}
 	}
@@ -131,52 +151,58 @@ func (b *Binder) requestRenewals(ctx context.Context, on *session.Session, desti
 func (b *Binder) checkRoute(ctx context.Context, on *session.Session) bool {
 	queue, exchange := declare.QueueExistsRequest, declare.ExchangeExistsRequest
 	var requests []session.Request
-	if b.entryExists.Load() {
-		requests = append(requests, queue(b.names.Queue()), exchange(b.names.Queue()))
+	s := b.current()
+	if s.entry == entryExists {
+		requests = append(requests, queue(b.queue.Names.Queue()), exchange(b.queue.Names.Queue()))
 	}
-	if b.usesShared.Load() {
-		shared := entry.SharedQueue(b.names.Ladder)
-		input := entry.SharedInput(b.names.Ladder)
-		requests = append(requests, queue(shared), exchange(shared), exchange(input), exchange(b.names.Presence()))
+	if s.route.HasSplitter() {
+		requests = append(requests, exchange(b.queue.Names.Input()), exchange(b.queue.Names.Splitter()))
 	}
-	requests = append(requests, exchange(b.ladder.DeliveryExchange()))
+	if s.route == route.Shared {
+		shared := entry.SharedQueue(b.queue.Names.Ladder)
+		input := entry.SharedInput(b.queue.Names.Ladder)
+		requests = append(requests, queue(shared), exchange(shared), exchange(input), exchange(b.queue.Names.Presence()))
+	}
+	requests = append(requests, exchange(b.queue.Delivery))
 	err := session.Explain(on.Pipeline(session.InBackground(ctx), requests...))
 	if ctx.Err() == nil && errors.Is(err, session.ErrMissing) {
-		on.KnownBindings(b.names.Ladder).RemoveQueue(b.queue)
+		on.KnownBindings(b.queue.Names.Ladder).RemoveQueue(b.queue.Name)
 		b.logger.Warn("ladder: part of the queue's route was deleted, binding again; messages may have been parked, or deleted with an entry queue",
-			"queue", b.queue, "missing", err, suggest.Key, b.hints.Command("status"))
+			"queue", b.queue.Name, "missing", err, suggest.Key, b.hints.Command("status"))
 	}
 	return err == nil
 }
 
-// renewalCalls returns how many calls a renewal makes if nothing is missing.
+// renewalCalls returns the number of writes in a renewal if nothing is missing.
 func (b *Binder) renewalCalls(destinations []string) int {
 	const (
 		entryBindings = 2
-		marks         = 2
+		routeBindings = 2
+		marks         = 1
 	)
-	direct, movable := b.splitDestinations(destinations)
-	calls := len(direct) + len(movable)
+	direct, routed, _ := b.keysOf("bind", destinations)
+	calls := 1 + len(direct)
 	if b.ladderHasEntries() {
 		calls += entryBindings
 	}
-	if len(movable) > 0 {
-		calls += marks
-	}
-	if b.shortLived.Load() && len(movable) > 0 {
-		requests, _ := b.entries.Shared(movable)
-		calls += len(requests) - len(movable)
+	if len(routed) > 0 {
+		plan := b.queue.Plan(b.current().facts, routed)
+		calls += marks + routeBindings + len(slices.Concat(plan.Keys...))
 	}
 	return calls
 }
 
 // renewEntry renews the entry queue's bindings, and declares that queue if it might be missing.
-func (b *Binder) renewEntry(ctx context.Context, on *session.Session) error {
-	if !b.entryExists.Load() {
-		return b.bindEntry(ctx, on)
+func (b *Binder) renewEntry(ctx context.Context, on session.Caller) error {
+	if !b.HasEntry() {
+		return b.declareEntry(ctx, on)
 	}
-	name := b.names.Queue()
-	key, _ := b.ladder.BindingKey(b.entryDestination) // this destination is valid in every ladder
-	bindings := []session.Request{declare.BindRequest(b.ladder.DeliveryExchange(), key, name), declare.BindRequest(name, "", b.queue)}
-	return declare.Batch(ctx, on, "bind queue "+name, bindings, func() error { return b.bindEntry(ctx, on) })
+	name := b.queue.Names.Queue()
+	bindings := []session.Request{declare.BindRequest(b.queue.Delivery, b.entryKey(), name), declare.BindRequest(name, "", b.queue.Name)}
+	return declare.Batch(ctx, on, "bind queue "+name, bindings, func() error {
+		err := b.declareEntry(ctx, on)
+		// Another program may have given the queue a splitter. Otherwise the input is missing.
+		_ = on.Pipeline(ctx, declare.BindRequest(b.queue.Names.Input(), "", name))
+		return err
+	})
 }

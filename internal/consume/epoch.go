@@ -69,6 +69,7 @@ func (c *Subscriber) startEpoch(ctx context.Context, on *session.Session) (*epoc
 			return nil, err
 		}
 		defer done()
+		defer c.open.setups.Go(func() { c.config.FinishDeclare(ctx, on) })
 		return c.declareAndSubscribe(ctx, on)
 	}, (*epoch).close)
 	return ep, c.replaceTransientRefusal(err)

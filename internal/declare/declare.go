@@ -4,7 +4,6 @@ package declare
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -44,7 +43,7 @@ func RunToEnd(ctx context.Context, steps []Step) error {
 // Batch sends requests in one round trip. If the broker refuses a request, Batch calls oneByOne.
 // That function must repeat the requests separately, and return an error that names the refused
 // queue or exchange. Batch wraps any other error with WrapError.
-func Batch(ctx context.Context, on *session.Session, operation string, requests []session.Request, oneByOne func() error) error {
+func Batch(ctx context.Context, on session.Caller, operation string, requests []session.Request, oneByOne func() error) error {
 	err := on.Pipeline(ctx, requests...)
 	if session.ChannelRefused(err) {
 		return oneByOne()
@@ -58,16 +57,6 @@ func WrapError(operation string, err error) error {
 		return nil
 	}
 	return fmt.Errorf("ladder: %s: %w", operation, session.Explain(err))
-}
-
-// ForEach calls f for each destination. Each call gets its own channel, because the broker closes
-// the channel when it refuses a call, for example because of a topic permission.
-func ForEach(ctx context.Context, on *session.Session, destinations []string, f func(*amqp.Channel, string) error) error {
-	var errs []error
-	for _, destination := range destinations {
-		errs = append(errs, on.Do(ctx, func(ch *amqp.Channel) error { return f(ch, destination) }))
-	}
-	return errors.Join(errs...)
 }
 
 // BindRequest returns the request that binds a queue.

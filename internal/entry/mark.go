@@ -23,7 +23,7 @@ type Mark string
 // AMQP cannot ask whether an exchange exists, so Exists makes a call that fails only for a wrong
 // guess. If the mark is expected, the call is a passive declaration. Otherwise the call is a
 // deletion with if-unused, which fails for a set mark because the exchange has a binding.
-func (m Mark) Exists(ctx context.Context, on *session.Session, expected bool) (bool, error) {
+func (m Mark) Exists(ctx context.Context, on session.Caller, expected bool) (bool, error) {
 	exists, err := m.check(ctx, on.Pipeline, expected)
 	if !expected && errors.Is(err, session.ErrAccessRefused) {
 		return m.check(ctx, on.Pipeline, true) // a passive declaration needs no configure permission
@@ -69,7 +69,7 @@ func (m Mark) check(ctx context.Context, ask func(context.Context, ...session.Re
 }
 
 // Set sets the mark.
-func (m Mark) Set(ctx context.Context, on *session.Session) (err error) {
+func (m Mark) Set(ctx context.Context, on session.Caller) (err error) {
 	for range 10 {
 		err = m.wrapError("declare", on.Do(ctx, func(ch *amqp.Channel) error {
 			if err := ch.ExchangeDeclare(string(m), "fanout", true, false, true, false, nil); err != nil {
@@ -85,7 +85,7 @@ func (m Mark) Set(ctx context.Context, on *session.Session) (err error) {
 }
 
 // Clear removes the mark, if it exists.
-func (m Mark) Clear(ctx context.Context, on *session.Session) error {
+func (m Mark) Clear(ctx context.Context, on session.Caller) error {
 	err := on.Do(ctx, func(ch *amqp.Channel) error {
 		return ch.ExchangeDelete(string(m), false, false)
 	})

@@ -20,8 +20,9 @@ func TestNames(t *testing.T) {
 		assert.Equal(t, "l.4x1s.level-entry"+id, n.Queue())
 		assert.Equal(t, "ladder-retry-sha256.entry"+id+"~", n.Address())
 		assert.EqualValues(t, "l.4x1s.level-isolated"+id, n.Isolated())
-		assert.EqualValues(t, "l.4x1s.level-switching"+id, n.Switching())
-		assert.Equal(t, "l.4x1s.bypass"+id, n.Bypass())
+		assert.Equal(t, "l.4x1s.level-switching"+id, n.Splitter())
+		assert.Equal(t, "l.4x1s.buffer"+id, n.Input())
+		assert.Less(t, n.Input(), "l.4x1s.delivery")
 	}
 }
 

@@ -2,8 +2,8 @@ package entry
 
 import "strings"
 
-// Short-lived queues share one entry queue. The file temporary.go in the root package shows how the
-// objects that this file names are connected.
+// Short-lived queues share one entry queue. Package route shows how the objects that this file
+// names are connected.
 
 // SharedInfix follows the ladder's name in the names of the shared entry objects.
 const SharedInfix = Infix + "-shared"
@@ -17,8 +17,8 @@ func SharedQueue(ladder string) string { return ladder + SharedInfix }
 // [Names.Fork].
 func SharedInput(ladder string) string { return SharedQueue(ladder) + "-in" }
 
-// Presence names the exchange that routes a short-lived queue's destinations to the [SharedInput].
-// The broker deletes the exchange together with that queue.
+// Presence names the exchange that is the [Names.Splitter] of a short-lived queue. It routes delayed
+// messages to the [SharedInput].
 func (n Names) Presence() string { return SharedQueue(n.Ladder) + n.id }
 
 // ParsePresence is the inverse of [Names.Presence].

@@ -59,8 +59,8 @@ type brokerSize struct {
 	avoidsListing atomic.Bool // a listing was long or slow
 }
 
-// These limits describe a small broker. A ladder with 300 consumers' queues has about 1,250 queues
-// and exchanges, and 2,200 bindings.
+// These limits describe a small broker. A ladder with 300 consumers' queues has about 1,850 queues
+// and exchanges, and 3,100 bindings.
 const (
 	maxFewObjects  = 2500
 	maxFewBindings = 5000

@@ -40,6 +40,12 @@ func (c *Client) Names(ctx context.Context, kind, vhost string, pattern *regexp.
 	return names, err
 }
 
+// Exchanges lists the exchanges of a virtual host whose names match a regular expression.
+func (c *Client) Exchanges(ctx context.Context, vhost, names string) ([]Exchange, error) {
+	const options = "disable_stats=true&columns=name,type,durable,auto_delete,internal,arguments,policy"
+	return listMatching[Exchange](ctx, c, "/api/exchanges/"+url.PathEscape(vhost), names, options)
+}
+
 // Totals returns a virtual host's queues, keyed by name, with the counts Messages, Ready and
 // Unacknowledged. It works even if statistics are off, because the broker asks each queue. Queues
 // that answer slowly are left out. The counts are up to five seconds old.

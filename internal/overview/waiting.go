@@ -72,7 +72,7 @@ func stuckWarning(report *ops.Report) string {
 		b.WriteString("Due messages do not leave their levels: " + humanize.Optional(&stuck) + " stuck. ")
 	}
 	if due > 0 {
-		b.WriteString(humanize.Optional(&due) + " messages are held up in levels that have had a backlog for half a minute. The broker may be busy, or a queue that is not isolated may refuse them. ")
+		b.WriteString(humanize.Optional(&due) + " messages are held up in levels that have had a backlog for half a minute. The broker may be busy, or a queue that is bound directly may refuse them. ")
 	}
 	for _, e := range report.Entries {
 		if !e.Stuck {

@@ -66,11 +66,6 @@ func Detach(ctx context.Context) context.Context {
 	return OnBehalfOf(context.WithoutCancel(ctx), ctx)
 }
 
-// Uninterrupted undoes [OnBehalfOf], for the calls that complete a change.
-func Uninterrupted(ctx context.Context) context.Context {
-	return context.WithValue(ctx, callerKey{}, nil)
-}
-
 // callerErr returns an error if the calls of ctx are made [OnBehalfOf] a caller who has stopped.
 func callerErr(ctx context.Context) error {
 	if caller, ok := ctx.Value(callerKey{}).(context.Context); ok && caller.Err() != nil {
@@ -195,11 +190,16 @@ func (s *Session) PipelineForQueue(ctx context.Context, queue string, request Re
 	return s.isolateIfUnsafeName(ctx, queue, func(on *Session) error { return on.Pipeline(ctx, request) })
 }
 
-// isolateIfUnsafeName calls f with s, or with a temporary session if an error text with the queue's
-// name could be truncated inside a character.
-func (s *Session) isolateIfUnsafeName(ctx context.Context, queue string, f func(*Session) error) error {
+// IsUnsafeName reports whether an error text with a queue's name could be truncated inside a
+// character.
+func IsUnsafeName(queue string) bool {
 	const maxSafeBytes = 160 // an error text has up to 255 bytes, with up to 80 before the name
-	if len(queue) <= maxSafeBytes || !strings.ContainsFunc(queue, func(r rune) bool { return r > unicode.MaxASCII }) {
+	return len(queue) > maxSafeBytes && strings.ContainsFunc(queue, func(r rune) bool { return r > unicode.MaxASCII })
+}
+
+// isolateIfUnsafeName calls f with s, or with a temporary session if the queue [IsUnsafeName].
+func (s *Session) isolateIfUnsafeName(ctx context.Context, queue string, f func(*Session) error) error {
+	if !IsUnsafeName(queue) {
 		return f(s)
 	}
 	separate, err := connect(ctx, s.config, "", 0, s.logger, Events{})

@@ -89,8 +89,10 @@ func deleteQueues(ctx context.Context, operator *ops.Operator, url, queue string
 	// Delete the entry queue, which ladder puts in front of the consumer's queue. RemoveByForce
 	// finds entry queues only with the management API.
 	entry := operator.Ladder().EntryQueue(queue)
-	if err := ch.ExchangeDelete(entry, false, false); err != nil {
-		return err
+	for _, name := range []string{entry, operator.Ladder().String() + ".buffer." + queue} {
+		if err := ch.ExchangeDelete(name, false, false); err != nil {
+			return err
+		}
 	}
 	for _, name := range []string{entry, queue, ladder.FailedQueue(queue)} {
 		if _, err := ch.QueueDelete(name, false, false, false); err != nil {

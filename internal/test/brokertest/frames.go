@@ -6,16 +6,30 @@ import (
 	"io"
 )
 
-// A trap waits for a frame that contains text.
+// A trap waits for a frame that contains text, and then lets some frames pass.
 type trap struct {
-	text   []byte
+	text   []byte // nil once that frame has come
+	frames int
 	sprung chan struct{}
+}
+
+func (t *trap) springsAt(frame []byte) bool {
+	if !bytes.Contains(frame, t.text) {
+		return false
+	}
+	t.text = nil
+	t.frames--
+	return t.frames < 0
 }
 
 // StallAt stalls Upstream just before the first AMQP frame that contains text, and then closes the
 // returned channel. Call it before the client connects.
-func (p *FaultProxy) StallAt(text string) (stalled <-chan struct{}) {
-	t := &trap{text: []byte(text), sprung: make(chan struct{})}
+func (p *FaultProxy) StallAt(text string) (stalled <-chan struct{}) { return p.StallAfter(text, 0) }
+
+// StallAfter is like StallAt, but first passes a number of frames, beginning with the one that
+// contains text.
+func (p *FaultProxy) StallAfter(text string, frames int) (stalled <-chan struct{}) {
+	t := &trap{text: []byte(text), frames: frames, sprung: make(chan struct{})}
 	p.change(func() { p.trap = t })
 	return t.sprung
 }
@@ -47,7 +61,7 @@ func (p *FaultProxy) examine(frame []byte) {
 		binary.BigEndian.PutUint16(frame[1:], unused)
 		p.spoil = nil
 	}
-	if p.trap != nil && bytes.Contains(frame, p.trap.text) {
+	if p.trap != nil && p.trap.springsAt(frame) {
 		p.ways[Upstream].stalled = true
 		close(p.trap.sprung)
 		p.trap = nil

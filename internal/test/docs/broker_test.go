@@ -52,7 +52,12 @@ func newComposeProject(t *testing.T) *composeProject {
 			config = strings.Replace(config, "quorum_queue.wal_", "raft.wal_", 1)
 		}
 	}
-	for name, content := range map[string]string{"compose.yaml": compose, "rabbitmq.conf": config, ".env": "RABBITMQ_PASSWORD=" + p.password} {
+	for name, content := range map[string]string{
+		"compose.yaml":    compose,
+		"rabbitmq.conf":   config,
+		"advanced.config": read(t, "examples/broker/advanced.config"),
+		".env":            "RABBITMQ_PASSWORD=" + p.password,
+	} {
 		require.NoError(t, os.WriteFile(filepath.Join(p.dir, name), []byte(content), 0o644))
 	}
 	t.Cleanup(func() {
@@ -108,6 +113,8 @@ func TestFaultLongSmallBroker(t *testing.T) {
 	}
 	fixture.ClosePublisher(t, publisher)
 	assert.NotContains(t, project.run(t, "logs"), "alarm set")
+	prefetch := "application:get_env(rabbit, dead_letter_worker_consumer_prefetch)."
+	assert.Equal(t, "{ok,256}", project.run(t, "exec", "-T", "rabbitmq", "rabbitmqctl", "eval", prefetch))
 
 	old := project.run(t, "ps", "-q")
 	project.run(t, "kill")

@@ -30,8 +30,8 @@ var actions = map[feature]func(*run, context.Context, event) error{
 	killedScan:     (*run).scanAndStop,
 	visit:          (*run).visit,
 	purge:          (*run).purge,
-	deleteIsolated: (*run).deleteIsolated,
-	fillIsolated:   (*run).fillIsolated,
+	deleteService:  (*run).deleteService,
+	fillService:    (*run).fillService,
 }
 
 // deploy gives do the only access to the replicas, of which there is at least one.
@@ -92,10 +92,6 @@ func (r *run) stayPaused(d time.Duration) {
 func (r *run) isolate(ctx context.Context, e event) error {
 	r.isolating.Lock()
 	defer r.isolating.Unlock()
-	if r.has[rejectPublish] {
-		end := r.beginFault("a level may be blocked, so isolating can duplicate messages")
-		defer end()
-	}
 	r.broker.declaring.RLock()
 	defer r.broker.declaring.RUnlock()
 	r.operate(ctx, "isolating", func(ctx context.Context, o *ops.Operator) (any, error) {

@@ -82,13 +82,13 @@ const (
 
 // Events of other services on the same ladder. Each of them brings the bystander into the scenario.
 const (
-	visit          feature = "visit" // consumers with short-lived queues come and go
-	purge          feature = "purge"
-	deleteIsolated feature = "delete"
-	fillIsolated   feature = "fill"
+	visit         feature = "visit" // consumers with short-lived queues come and go
+	purge         feature = "purge"
+	deleteService feature = "delete"
+	fillService   feature = "fill"
 )
 
-var serviceEvents = []feature{visit, purge, deleteIsolated, fillIsolated}
+var serviceEvents = []feature{visit, purge, deleteService, fillService}
 
 // Events with a scan and a stop of the waiting messages. They also bring in the bystander.
 const (
@@ -122,7 +122,7 @@ var percentages = map[feature]int{
 	restartReplica: 40, addReplica: 30, killReplica: 15, cutNetwork: 15, stallNetwork: 15, outage: 45, throttle: 30,
 	pause: 30, timedPause: 15, isolate: 20, replayFailed: 30, dropFailed: 15, realign: 15, migrate: 12,
 
-	visit: 25, purge: 15, deleteIsolated: 15, fillIsolated: 15,
+	visit: 25, purge: 15, deleteService: 15, fillService: 15,
 
 	completeScan: 10, cancelledScan: 10, killedScan: 10,
 

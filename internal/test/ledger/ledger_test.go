@@ -183,7 +183,6 @@ func TestFixedSeeds(t *testing.T) {
 			for _, f := range scanEvents {
 				strictScans[f] = strictScans[f] || s.has[f] && s.has[killedScan] == (f == killedScan)
 			}
-			assert.False(t, s.has[isolate], "seed %d: isolating can duplicate messages on a loaded machine", seed)
 		}
 		assert.False(t, s.has[classicQueue] && s.has[singleActive], "seed %d can crash a queue before RabbitMQ 3.10.13", seed)
 	}

@@ -163,7 +163,7 @@ func (r *run) await(reached func() bool) bool {
 	return true
 }
 
-// purge purges a queue that is bound directly.
+// purge purges a queue.
 func (r *run) purge(ctx context.Context, e event) error {
 	arguments := amqp.Table{"x-queue-type": pick(r.random(e.kind, e.at), "classic", "quorum")}
 	return r.abandonQueue(ctx, e, arguments, func(ch *amqp.Channel, queue string) error {
@@ -172,18 +172,17 @@ func (r *run) purge(ctx context.Context, e event) error {
 	})
 }
 
-// deleteIsolated deletes a queue without unbinding it. Its length limit, which is never reached,
-// makes the consumer isolate it.
-func (r *run) deleteIsolated(ctx context.Context, e event) error {
-	arguments := amqp.Table{"x-queue-type": "classic", "x-max-length": int64(100 * burstSize), "x-overflow": "reject-publish"}
+// deleteService deletes a queue without unbinding it.
+func (r *run) deleteService(ctx context.Context, e event) error {
+	arguments := amqp.Table{"x-queue-type": "classic"}
 	return r.abandonQueue(ctx, e, arguments, func(ch *amqp.Channel, queue string) error {
 		_, err := ch.QueueDelete(queue, false, false, false)
 		return err
 	})
 }
 
-// fillIsolated fills a queue, which then refuses messages until the end of the run.
-func (r *run) fillIsolated(ctx context.Context, e event) error {
+// fillService fills a queue, which then refuses messages until the end of the run.
+func (r *run) fillService(ctx context.Context, e event) error {
 	arguments := amqp.Table{
 		"x-queue-type": pick(r.random(e.kind, e.at), "classic", "quorum"), "x-max-length": int64(5), "x-overflow": "reject-publish",
 	}

@@ -272,7 +272,7 @@ func (s *scenario) drawEvents() {
 			continue
 		}
 		count := 1 + s.random(kind).IntN(3)
-		if slices.Contains([]feature{migrate, pause, timedPause, purge, deleteIsolated, fillIsolated}, kind) || slices.Contains(scanEvents, kind) {
+		if slices.Contains([]feature{migrate, pause, timedPause, purge, deleteService, fillService}, kind) || slices.Contains(scanEvents, kind) {
 			count = 1
 		} else if kind == visit {
 			count = 3 // a deletion must win a race to do harm

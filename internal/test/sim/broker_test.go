@@ -63,7 +63,12 @@ type load struct {
 }
 
 // khepriCommands is what RabbitMQ 4.3.6 writes to its metadata store for a call that changes nothing.
-var khepriCommands = map[protocol.Method]int{protocol.ExchangeDelete: 5, protocol.ExchangeBind: 2, protocol.QueueBind: 2}
+var khepriCommands = map[protocol.Method]int{
+	protocol.ExchangeDelete: 5,
+	protocol.ExchangeBind:   2,
+	protocol.QueueBind:      2,
+	protocol.QueueUnbind:    2,
+}
 
 // A period is the time for which a fault lasts.
 type period struct{ end time.Time }

@@ -7,12 +7,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/entry"
 )
 
 // This file tests promises of a consumer that the seeded scenarios do not check, or only by chance.
@@ -184,22 +182,5 @@ func TestHoldingBackLetsDeliveriesArriveBeforeItCancels(t *testing.T) {
 		}
 		assert.True(s.t, subscribedAfter(time.Second+50*time.Millisecond))
 		assert.False(s.t, subscribedAfter(time.Second))
-	})
-}
-
-// The mark has survived an earlier queue of the same name, whose entry queue was removed.
-func TestTemporaryQueueClearsAStaleMarkOfIsolation(t *testing.T) {
-	t.Parallel()
-	withWorkSite(t, ladder.Config{}, func(s workSite) {
-		mark := string(entry.Of(s.ladder.String(), workQueue).Isolated())
-		s.broker.update(func() {
-			s.broker.exchanges[mark] = &exchange{kind: amqp.ExchangeFanout, bindings: []binding{{destination: mark}}}
-		})
-		s.config.QueueArguments = amqp.Table{"x-expires": time.Hour.Milliseconds()}
-		s.run(untilInterrupted)
-		s.send(1)
-		_, unacked := s.count()
-		assert.Equal(s.t, 1, unacked)
-		s.broker.update(func() { assert.Nil(s.t, s.broker.exchanges[mark]) })
 	})
 }

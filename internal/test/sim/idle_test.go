@@ -76,7 +76,7 @@ func (s *simulation) deleteBindings(queue, exchange string) {
 
 func TestIdleConsumersWriteLittleAndEvenly(t *testing.T) {
 	t.Parallel()
-	const replicas, commandsASecond, window, windows = 100, 0.47, 4 * time.Second, 60
+	const replicas, commandsASecond, window, windows = 100, 0.49, 4 * time.Second, 60
 	whileIdle(t, scenario{replicas: replicas}, func(s *simulation) {
 		total, most := 0, 0
 		for range windows {
@@ -116,7 +116,7 @@ func TestDeletedObjectBringsTheRenewalForward(t *testing.T) {
 	for _, temporary := range []bool{false, true} {
 		whileIdle(t, scenario{replicas: 1, temporary: temporary}, func(s *simulation) {
 			l, queue := s.ladder.String(), s.ladder.EntryQueue(workQueue)
-			objects := [][2]string{{queue, ""}, {"", queue}}
+			objects := [][2]string{{queue, ""}, {"", queue}, {"", entry.Of(l, workQueue).Input()}, {"", entry.Of(l, workQueue).Splitter()}}
 			if temporary {
 				queue = entry.SharedQueue(l)
 				objects = [][2]string{{queue, ""}, {"", queue}, {"", entry.SharedInput(l)}, {"", entry.Of(l, workQueue).Presence()}}

@@ -5,12 +5,10 @@ import (
 	"testing"
 	"time"
 
-	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/entry"
 )
 
 // This file tests that a consumer ends with its Run, although another keeps their Connection open.
@@ -114,23 +112,6 @@ func TestClosingSubscriptionEndsWithRun(t *testing.T) {
 			assert.Equal(s.t, 1, ready, "single active consumer: %t", singleActive)
 		})
 	}
-}
-
-// With both bindings, each message would arrive twice.
-func TestInterruptedRenewalStillFollowsAnIsolation(t *testing.T) {
-	t.Parallel()
-	withNeighbour(t, func(s workSite) {
-		_, stop := s.run(untilInterrupted)
-		whileNotIsolated := s.workBindings()
-		s.awaitSlowRenewal(whileNotIsolated)
-		mark := string(entry.Of(s.ladder.String(), workQueue).Isolated())
-		s.broker.update(func() {
-			s.broker.exchanges[mark] = &exchange{kind: amqp.ExchangeFanout, bindings: []binding{{destination: mark}}}
-		})
-		stop()
-		time.Sleep(time.Minute)
-		assert.Equal(s.t, whileNotIsolated-1, s.workBindings(), "the destination belongs to the entry queue")
-	})
 }
 
 // The first retry on a connection binds the queue too.

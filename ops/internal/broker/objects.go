@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
 )
 
 // TopologyWithParking returns l.Topology, including the queue and the exchange that park unroutable
@@ -32,6 +33,20 @@ func MergeTopologies(a, b ladder.Topology) ladder.Topology {
 
 // HasEntries reports whether l supports entry queues, the buffers in front of consumers' queues.
 func HasEntries(l *ladder.Ladder) bool { return l.EntryQueue("any") != "" }
+
+// EntryArguments returns the arguments of an entry queue that dead-letters to an exchange. The
+// ladder must support entry queues.
+func EntryArguments(l *ladder.Ladder, exchange string) map[string]any {
+	arguments := Internals.EntryObjects(l, "any").Queues[0].Arguments
+	arguments["x-dead-letter-exchange"] = exchange
+	return arguments
+}
+
+// Bypass names the exchange that an interrupted change of a queue's route may have left on the
+// broker. Its alternate exchange is a mark with the splitter's name.
+func Bypass(names entry.Names) string {
+	return names.Ladder + ".bypass" + strings.TrimPrefix(names.Queue(), names.Ladder+entry.Infix)
+}
 
 // ExchangesBefore returns the names of the ladder's exchanges in front of a user's exchange, in the
 // order in which a message passes them. Delete them in this order too, or a message could reach

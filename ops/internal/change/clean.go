@@ -122,15 +122,14 @@ func (c *Cleanup) readSnapshot(ctx context.Context) (*snapshot.Snapshot, error) 
 	return s, s.APIError
 }
 
-// entryBindings returns the bindings of the delivery exchange by entry queue. An interrupted
-// [switchover] leaves bindings to a temporary "bypass" exchange, which count as the entry queue's
-// too.
+// entryBindings returns the bindings of the delivery exchange by entry queue. Those to the
+// splitter count as the entry queue's too.
 func (c *Cleanup) entryBindings(s *snapshot.Snapshot) map[string][]management.Binding {
 	bindingsByEntry := map[string][]management.Binding{}
 	for _, b := range s.Bindings[c.Ladder.DeliveryExchange()] {
 		if b.DestinationType == string(ladder.ToQueue) {
 			bindingsByEntry[b.Destination] = append(bindingsByEntry[b.Destination], b)
-		} else if names, ok := entry.Owner(c.Ladder.String(), b.Destination); ok && b.Destination == names.Bypass() {
+		} else if names, ok := entry.Owner(c.Ladder.String(), b.Destination); ok && b.Destination == names.Splitter() {
 			bindingsByEntry[names.Queue()] = append(bindingsByEntry[names.Queue()], b)
 		}
 	}
@@ -278,27 +277,88 @@ func (c *Cleanup) deleteEntries(ctx context.Context, s *session.Session, before,
 }
 
 // deleteEntry deletes an entry queue with its exchanges, and also the target's failed queue unless
-// failed is "". The entry exchange goes first, because the broker refuses to delete it if a target
-// is bound to it. The entry queue goes last, so that the next cleanup finds it again after a
-// failure.
+// failed is "".
+//
+// A target that returns is bound to the entry exchange before any other exchange leads to it, and
+// the broker then refuses to delete that exchange. So deleteEntry tries that deletion before each
+// step, and stops at a refusal. The input goes last, because it parks the messages of a target that
+// has returned just as its entry queue was deleted.
 func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e snapshot.LeftoverEntry, failed string) error {
 	name := e.Names.Queue()
-	err := s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(name, true, false) })
-	if refused, ok := broker.AsRefusal(err); ok && refused.Code == amqp.PreconditionFailed {
-		return c.restoreBindings(ctx, s, name) // the exchange is bound to a target again
-	} else if err != nil {
-		return broker.WrapError(ctx, "delete exchange "+name, session.Explain(err))
+	if gone, err := c.deleteIfUnused(ctx, s, e, name); err != nil {
+		return err
+	} else if !gone {
+		return c.restoreBindings(ctx, s, name)
 	}
 	delete(c.removedBindings, name) // never rebind: without its exchange, the entry queue cannot deliver
-	if slices.Contains(e.Exchanges, name) {
-		c.Exchanges = append(c.Exchanges, name)
+	var splitterGone bool
+	steps := []func() error{
+		func() (err error) {
+			splitterGone, err = c.deleteIfUnused(ctx, s, e, e.Names.Splitter())
+			return err
+		},
+		func() error { return c.deleteMarks(ctx, s, e, splitterGone) },
+		func() error { return c.deleteQueues(ctx, s, failed) },
+		func() error { return c.deleteQueues(ctx, s, e.Queue.Name) },
 	}
-	others := []string{e.Names.Bypass(), string(e.Names.Switching()), string(e.Names.Isolated())}
-	others = slices.DeleteFunc(others, func(exchange string) bool { return !slices.Contains(e.Exchanges, exchange) })
-	if err := c.deleteExchanges(ctx, s, others); err != nil {
+	for _, step := range steps {
+		if err := step(); err != nil {
+			return err
+		}
+		if gone, err := c.deleteIfUnused(ctx, s, e, name); err != nil {
+			return err
+		} else if !gone {
+			return c.restoreEntryQueue(ctx, s, e.Names)
+		}
+	}
+	_, err := c.deleteIfUnused(ctx, s, e, e.Names.Input())
+	return err
+}
+
+// deleteIfUnused deletes an exchange of e unless it has bindings, and reports whether it is gone.
+func (c *Cleanup) deleteIfUnused(ctx context.Context, s *session.Session, e snapshot.LeftoverEntry, exchange string) (gone bool, err error) {
+	err = s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(exchange, true, false) })
+	if refused, ok := broker.AsRefusal(err); ok && refused.Code == amqp.PreconditionFailed {
+		return false, nil
+	} else if err != nil {
+		return false, broker.WrapError(ctx, "delete exchange "+exchange, session.Explain(err))
+	}
+	if slices.Contains(e.Exchanges, exchange) && !slices.Contains(c.Exchanges, exchange) {
+		c.Exchanges = append(c.Exchanges, exchange)
+	}
+	return true, nil
+}
+
+// deleteMarks deletes the exchanges that are bound to themselves. A splitter that has a binding but
+// no target is such a mark, and may have a bypass in front of it.
+func (c *Cleanup) deleteMarks(ctx context.Context, s *session.Session, e snapshot.LeftoverEntry, splitterGone bool) error {
+	var marks []string
+	if !splitterGone {
+		marks = append(marks, broker.Bypass(e.Names), e.Names.Splitter())
+	}
+	if isolated := string(e.Names.Isolated()); slices.Contains(e.Exchanges, isolated) {
+		marks = append(marks, isolated)
+	}
+	return c.deleteExchanges(ctx, s, marks)
+}
+
+// restoreEntryQueue declares and binds the entry queue of a target that has returned. It needs
+// neither the target's name nor a permission for the target.
+func (c *Cleanup) restoreEntryQueue(ctx context.Context, s *session.Session, names entry.Names) error {
+	name := names.Queue()
+	err := s.Do(ctx, func(ch *amqp.Channel) error {
+		_, err := ch.QueueDeclare(name, true, false, false, false, broker.EntryArguments(c.Ladder, name))
 		return err
+	})
+	if err != nil {
+		return broker.WrapError(ctx, "declare queue "+name, session.Explain(err))
 	}
-	return c.deleteQueues(ctx, s, failed, e.Queue.Name)
+	retries, _ := c.Ladder.BindingKey(names.Address()) // this destination is valid in every ladder
+	c.removedBindings[name] = []management.Binding{
+		{Source: names.Input(), Destination: name, DestinationType: string(ladder.ToQueue)},
+		{Source: c.Ladder.DeliveryExchange(), Key: retries, Destination: name, DestinationType: string(ladder.ToQueue)},
+	}
+	return c.restoreBindings(ctx, s, name)
 }
 
 // deleteExchangeEntry deletes the entry objects of a user's exchange, and the sink unless that is

@@ -37,8 +37,8 @@ func ListEntries(ctx context.Context, client *broker.Client) (queues, exchanges 
 		return client.Management.Names(ctx, kind, client.VHost, pattern)
 	}
 	all := entry.Names{Ladder: client.Ladder.String()}
-	exchanges, err = list("exchanges", all.Queue(), all.Bypass(),
-		string(all.Isolated()), string(all.Switching()), string(all.Paused()), string(all.PauseHint()), all.PauseNote(),
+	exchanges, err = list("exchanges", all.Queue(), all.Splitter(), all.Input(), broker.Bypass(all),
+		string(all.Isolated()), string(all.Paused()), string(all.PauseHint()), all.PauseNote(),
 		all.Ladder+strings.TrimSuffix(wire.ReplayInfix, "-"))
 	if err != nil {
 		return nil, nil, err

@@ -25,7 +25,8 @@ type File struct {
 
 	text              []byte
 	defined           map[Reference]bool
-	presenceOfQueues  map[Reference]bool // without the ladder's name; filled when it is first needed
+	queues            map[queueID]bool   // filled when it is first needed
+	marks             map[Reference]bool // undefined exchanges that are bound to themselves
 	missingInBindings []Reference        // undefined sources and destinations of bindings
 	// missingInArguments has the alternate and dead-letter exchanges that an object names before
 	// Parse has read their definition. The definition may follow, so Missing checks them again.
@@ -43,7 +44,7 @@ func Parse(file []byte) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &File{text: bytes.TrimRight(text, " \t\r\n"), defined: map[Reference]bool{}}
+	f := &File{text: bytes.TrimRight(text, " \t\r\n"), defined: map[Reference]bool{}, marks: map[Reference]bool{}}
 	if err := json.Unmarshal(f.text, new(struct{})); err != nil {
 		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 			err = fmt.Errorf("line %d: %w", content.Line(f.text, int(syntax.Offset)), err)
@@ -89,9 +90,12 @@ func (f *File) bindingVisitor() func(binding, span) {
 			{kind: ladder.ToExchange, VHost: b.VHost, Name: b.Source},
 			{kind: ladder.BindingTarget(b.DestinationType), VHost: b.VHost, Name: b.Destination},
 		}
+		if ends[0] == ends[1] && f.lacks(ends[0]) {
+			f.marks[ends[0]] = true
+		}
 		for _, r := range ends {
 			missingTransient := f.lacks(r) && isTransient(r, b)
-			if missingTransient || f.isOrphanedPresence(r) {
+			if missingTransient || f.isOrphanedPresence(r) || f.isOrphanedSplitter(r, b) {
 				f.cuts = append(f.cuts, at)
 				if !dropped[r] {
 					dropped[r] = true

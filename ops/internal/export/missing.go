@@ -24,13 +24,24 @@ type Exchange struct {
 // internal exchanges of ladders. The second has all other undefined objects in bindings.
 func (f *File) Missing() (internal []Exchange, others []Reference) {
 	seen := map[Reference]bool{}
-	for i, r := range slices.Concat(f.missingInBindings, f.missingInArguments) {
+	missing := slices.Concat(f.missingInBindings, f.missingInArguments)
+	for i := 0; i < len(missing); i++ {
+		r := missing[i]
 		if seen[r] || !f.lacks(r) {
 			continue
 		}
 		seen[r] = true
 		if shared, ok := sharedEntryExchange(r); ok {
 			internal = append(internal, shared)
+		} else if names, ok := ownerOfSplitter(r); ok && !f.marks[r] {
+			internal = append(internal, Exchange{
+				Reference:  r,
+				Kind:       "direct",
+				Arguments:  map[string]any{topic.AlternateExchange: names.Input()},
+				AutoDelete: true,
+			})
+			// The input has no binding if its entry queue was deleted, but must still park messages.
+			missing = append(missing, Reference{r.kind, r.VHost, names.Input()})
 		} else if arguments, ours := argumentsOfInternalExchange(r.Name); ours && r.kind == ladder.ToExchange {
 			// The exchange that marks a queue as paused is auto-delete if a timer ends the pause.
 			timer, isMark := entry.TimerOfMark(r.Name)
@@ -67,13 +78,15 @@ func argumentsOfInternalExchange(name string) (arguments map[string]any, ours bo
 		// With an empty exchange name, these names are prefixes. A fork has "~" before the ladder.
 		ofExchange := entry.OfExchange(l, "")
 		fork := entry.OfExchange(strings.TrimPrefix(l, "~"), "").Fork()
+		bypass := broker.Bypass(entry.Names{Ladder: l})
 		switch {
 		case strings.HasPrefix(name, ofExchange.Queue()) || strings.HasPrefix(name, fork):
 			return nil, true
-		case ok && name == names.Queue(), strings.HasPrefix(name, ofExchange.Link()):
+		case ok && name == names.Queue(), ok && name == names.Input(), strings.HasPrefix(name, ofExchange.Link()):
 			return map[string]any{topic.AlternateExchange: unroutable}, true
-		case ok && name == names.Bypass():
-			return map[string]any{topic.AlternateExchange: string(names.Switching())}, true
+		case strings.HasPrefix(name, bypass):
+			mark := entry.Names{Ladder: l}.Splitter() + strings.TrimPrefix(name, bypass)
+			return map[string]any{topic.AlternateExchange: mark}, true
 		case ok || name == unroutable || name == string(entry.AllIsolated(l)):
 			return nil, true
 		}
@@ -113,16 +126,52 @@ func (f *File) isOrphanedPresence(r Reference) bool {
 		return false
 	}
 	names, ok := entry.ParsePresence(found[1], r.Name)
-	if ok && f.presenceOfQueues == nil { // a name can have only the hash of its queue's name
-		f.presenceOfQueues = map[Reference]bool{}
+	return ok && !f.hasQueue(r.VHost, names)
+}
+
+// isOrphanedSplitter is like isOrphanedPresence, for a splitter at one end of binding b. A mark with
+// the splitter's name is bound only to itself and to the entry queue, and stays.
+func (f *File) isOrphanedSplitter(r Reference, b binding) bool {
+	names, ok := ownerOfSplitter(r)
+	if !ok || !f.lacks(r) {
+		return false
+	}
+	ofMark := b.Source == b.Destination || b.Destination == names.Queue()
+	return !ofMark && !f.hasQueue(r.VHost, names)
+}
+
+// ownerOfSplitter returns the names of the queue whose splitter r is.
+func ownerOfSplitter(r Reference) (entry.Names, bool) {
+	if r.kind != ladder.ToExchange || !strings.Contains(r.Name, entry.Names{}.Splitter()) { // spares most names the slow pattern
+		return entry.Names{}, false
+	}
+	for _, at := range ownObject.FindAllStringIndex(r.Name, -1) {
+		if names, ok := entry.Owner(r.Name[:at[1]-1], r.Name); ok {
+			return names, r.Name == names.Splitter()
+		}
+	}
+	return entry.Names{}, false
+}
+
+// A queueID identifies a queue as the names of its exchanges do, which can have only a hash of the
+// queue's name.
+type queueID struct {
+	vhost string
+	names entry.Names // without a ladder
+}
+
+// hasQueue reports whether the file defines the queue that names belong to.
+func (f *File) hasQueue(vhost string, names entry.Names) bool {
+	if f.queues == nil {
+		f.queues = map[queueID]bool{}
 		for q := range f.defined {
 			if q.kind == ladder.ToQueue {
-				f.presenceOfQueues[Reference{r.kind, q.VHost, entry.Of("", q.Name).Presence()}] = true
+				f.queues[queueID{q.VHost, entry.Of("", q.Name)}] = true
 			}
 		}
 	}
 	names.Ladder = ""
-	return ok && !f.presenceOfQueues[Reference{r.kind, r.VHost, names.Presence()}]
+	return f.queues[queueID{vhost, names}]
 }
 
 // anyLadder matches the end of a ladder's name in any format, and a dot.
@@ -133,7 +182,7 @@ var (
 	// exclusive, so they are never exported. The other objects can be declared during the export,
 	// after RabbitMQ has listed the queues and exchanges but before it lists the bindings.
 	transientQueue    = regexp.MustCompile(anyLadder + `(echo-[A-Z2-7]+$|canary-)`)
-	transientExchange = regexp.MustCompile(anyLadder + `(` + regexp.QuoteMeta(wire.ReplayInfix[1:]) + `|pause-note[.-])`)
+	transientExchange = regexp.MustCompile(anyLadder + `(` + regexp.QuoteMeta(wire.ReplayInfix[1:]) + `|pause-note[.-]|canary-)`)
 
 	anyDelivery = regexp.MustCompile(`(` + broker.SizePattern + `delivery|^nsb\.v2\.delay-delivery|(^|_)celery_delayed_delivery)$`)
 )
@@ -149,6 +198,9 @@ func isTransient(end Reference, b binding) bool {
 	}
 	if entry.IsServerNamed(end.Name) && anyDelivery.MatchString(b.Source) {
 		return true
+	}
+	if names, ok := entry.Parse(b.Source); ok && names == entry.Of(names.Ladder, end.Name) {
+		return true // the queue's entry exchange parks messages without this binding
 	}
 	return sharedEntryPattern.MatchString(b.Source)
 }

@@ -289,7 +289,7 @@ func DescribeUndecided(queue string, n int64) string {
 // RefusingQueues returns the queues that can block the levels because they are full or down, as
 // texts such as "orders (full)". The second result has the names of users' queues that are full.
 func (s *Snapshot) RefusingQueues(l *ladder.Ladder) (all, full []string) {
-	for _, name := range UnisolatedQueues(l, s) {
+	for _, name := range DirectQueues(l, s) {
 		why := s.RefusalReason(s.Queue[name])
 		if why != "" {
 			all = append(all, name+" ("+why+")")

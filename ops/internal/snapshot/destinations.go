@@ -10,6 +10,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/route"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
@@ -57,46 +58,60 @@ func fetchExchange(ctx context.Context, client *broker.Client, name string) (e m
 }
 
 // isBoundFunc returns a function that reports whether any of the bindings leads to a given queue,
-// directly or through that queue's buffer (its entry queue).
+// directly or through that queue's splitter or entry queue.
 func isBoundFunc(ladderName string, bindings []management.Binding) func(queue string) bool {
 	bound := map[string]bool{}
 	for _, b := range bindings {
-		bound[b.Destination] = bound[b.Destination] || b.DestinationType == "queue"
+		if names, ok := entryOfBinding(ladderName, b); ok {
+			bound[names.Queue()] = true
+		} else if b.DestinationType == "queue" {
+			bound[b.Destination] = true
+		}
 	}
 	return func(queue string) bool { return bound[queue] || bound[entry.Of(ladderName, queue).Queue()] }
 }
 
-// A DeliveryBinding is a binding of the delivery exchange. If the binding leads to the entry queue
-// in front of a user's queue, Destination names the user's queue instead.
+// A DeliveryBinding is a binding of the delivery exchange. If the binding leads to the splitter or
+// the entry queue in front of a user's queue, Destination names the user's queue instead.
 type DeliveryBinding struct {
 	management.Binding
-	Isolated bool // messages pass through the entry queue
+	Route route.Route
+}
+
+// UsesEntry reports whether delayed messages pass through the queue's own entry queue.
+func (b DeliveryBinding) UsesEntry() bool { return b.Route == route.Split || b.IsIsolated() }
+
+// IsIsolated reports whether undelayed messages pass through the queue's entry queue too.
+func (b DeliveryBinding) IsIsolated() bool {
+	return b.Route == route.Isolated || b.Route == route.EntryOnly
 }
 
 // DeliveryBindings returns the bindings of the delivery exchange. It omits each entry queue's
-// internal binding for retries. If an entry queue leads to no queue, all its bindings are omitted.
+// internal binding for retries. If an entry queue leads to no queue, all bindings to it and to its
+// splitter are omitted.
 func (s *Snapshot) DeliveryBindings(l *ladder.Ladder) (all []DeliveryBinding) {
 	for _, b := range s.Bindings[l.DeliveryExchange()] {
-		names, ok := entryOfBinding(l.String(), b)
-		if !ok {
-			all = append(all, DeliveryBinding{Binding: b})
-			continue
-		}
-		isolated := b.DestinationType == "queue" || len(s.Bindings[names.Bypass()]) == 0
-		b.Destination = s.BoundTarget(names)
-		b.DestinationType = "queue"
-		if b.Destination != "" && !slices.Equal(topic.WordsOf(b.Key), topic.KeyWords(l, names.Address())) {
-			all = append(all, DeliveryBinding{b, isolated})
+		names, toEntry := entryOfBinding(l.String(), b)
+		switch {
+		case isShared(l.String(), b):
+			all = append(all, DeliveryBinding{b, route.Shared})
+		case !toEntry:
+			all = append(all, DeliveryBinding{b, route.Direct})
+		case s.BoundTarget(names) != "" && !slices.Equal(topic.WordsOf(b.Key), topic.KeyWords(l, names.Address())):
+			taken := s.routeOf(l, names, b)
+			b.Destination = s.BoundTarget(names)
+			b.DestinationType = "queue"
+			all = append(all, DeliveryBinding{b, taken})
 		}
 	}
 	return all
 }
 
-// UnisolatedQueues returns the sorted names of the queues that get messages without an entry queue
-// in between. If a queue has an entry queue, a direct binding for retries does not count, because
-// new retries use the entry queue. A queue behind the shared entry queue gets its own entry queue
-// at its first retry.
-func UnisolatedQueues(l *ladder.Ladder, s *Snapshot) (queues []string) {
+// DirectQueues returns the sorted names of the queues that get delayed messages without an entry
+// queue in between. If a queue has an entry queue, a direct binding for retries does not count,
+// because new retries use the entry queue. A queue behind the shared entry queue gets its own entry
+// queue at its first retry.
+func DirectQueues(l *ladder.Ladder, s *Snapshot) (queues []string) {
 	exchanges := map[string]bool{}
 	shared := s.BehindSharedEntry(l)
 	hasEntry := func(queue string) bool { return s.BoundTarget(entry.Of(l.String(), queue)) != "" }
@@ -104,9 +119,8 @@ func UnisolatedQueues(l *ladder.Ladder, s *Snapshot) (queues []string) {
 		switch {
 		case w.DestinationType != "queue":
 			exchanges[w.Destination] = true
-		case IsShared(l.String(), w.Binding):
+		case w.Route != route.Direct:
 		case shared[w.Destination] && IsRetryKey(l, w.Key):
-		case w.Isolated:
 		case IsRetryKey(l, w.Key) && hasEntry(w.Destination):
 		default:
 			queues = append(queues, w.Destination)

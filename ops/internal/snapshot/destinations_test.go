@@ -26,7 +26,7 @@ func TestAnExchangeIsNotTheQueueOfTheSameName(t *testing.T) {
 	s := New()
 	s.Bindings[l.DeliveryExchange()] = []management.Binding{{Destination: "events", DestinationType: "exchange"}}
 	s.Bindings["events"] = []management.Binding{exchange, {Destination: "audit", DestinationType: "queue"}}
-	assert.Equal(t, []string{"audit"}, UnisolatedQueues(l, s))
+	assert.Equal(t, []string{"audit"}, DirectQueues(l, s))
 
 	s.Bindings[l.DeliveryExchange()] = []management.Binding{exchange}
 	s.Queue["shop"] = management.Queue{Name: "shop", Arguments: map[string]any{"x-dead-letter-exchange": "dead"}}

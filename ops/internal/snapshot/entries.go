@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -20,31 +18,21 @@ import (
 // Entries describes the ladder's entry queues. An entry queue buffers due messages in front of one
 // consumer's queue (the "target"), so that a full target does not block the levels.
 type Entries struct {
-	Queues     map[entry.Names]management.Queue
-	BacklogAge map[entry.Names]time.Duration // how long each entry queue's messages have waited
-	// Switching has the entry queues with an unfinished switchover. In a switchover, an operator
-	// moves bindings from the target to the entry queue, or back. The value is true while the
-	// switchover runs, and false if it was interrupted.
-	Switching   map[entry.Names]bool
-	IsolatesNew bool // new queues get all their messages through an entry queue from the start
+	Queues      map[entry.Names]management.Queue
+	BacklogAge  map[entry.Names]time.Duration // how long each entry queue's messages have waited
+	Splitters   []entry.Names                 // the queues for which an exchange has the name of a splitter
+	IsolatesNew bool                          // new queues get all their messages through an entry queue from the start
 	// Exchanges has the sorted names of the users' exchanges that have some or all of their entry
 	// objects.
 	Exchanges []string
 }
 
-// entryOfBinding returns the entry queue that a binding leads to. During a switchover, bindings
-// lead to the entry queue's temporary bypass exchange. These bindings count as leading to the entry
-// queue.
+// entryOfBinding returns the entry queue that a binding leads to, directly or through a splitter.
 func entryOfBinding(ladderName string, b management.Binding) (entry.Names, bool) {
-	name := b.Destination
 	if b.DestinationType == "exchange" {
-		id, ok := strings.CutPrefix(name, entry.Names{Ladder: ladderName}.Bypass())
-		if !ok {
-			return entry.Names{}, false
-		}
-		name = ladderName + entry.Infix + id
+		return splitterOf(ladderName, b.Destination)
 	}
-	names, ok := entry.Parse(name)
+	names, ok := entry.Parse(b.Destination)
 	return names, ok && names.Ladder == ladderName
 }
 
@@ -68,10 +56,24 @@ func readEntries(ctx context.Context, client *broker.Client, s *Snapshot) error 
 	if !broker.HasEntries(client.Ladder) && len(s.Entries.Queues) == 0 {
 		return nil
 	}
-	if err := readMarkers(ctx, client, s); err != nil {
+	if err := readSplitters(ctx, client, s); err != nil {
 		return err
 	}
-	if err := readEntryTargets(ctx, client, s, slices.Collect(maps.Keys(s.Entries.Queues))); err != nil {
+	entries := slices.Collect(maps.Keys(s.Entries.Queues))
+	var inputs []string
+	for _, names := range s.Entries.Splitters {
+		inputs = append(inputs, names.Input())
+		if _, exists := s.Entries.Queues[names]; !exists {
+			entries = append(entries, names)
+		}
+	}
+	if err := readBindings(ctx, client, s, append(entryExchanges(entries), inputs...)); err != nil {
+		return err
+	}
+	if err := readSplitterBindings(ctx, client, s); err != nil {
+		return err
+	}
+	if err := readEntryTargets(ctx, client, s, entries); err != nil {
 		return err
 	}
 	return readBacklogAges(ctx, client, s, s.NonEmptyEntries())
@@ -81,6 +83,9 @@ func readEntries(ctx context.Context, client *broker.Client, s *Snapshot) error 
 func readFullestEntries(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	fullest := s.NonEmptyEntries()
 	fullest = fullest[:min(len(fullest), broker.MaxConcurrency)]
+	if err := readBindings(ctx, client, s, entryExchanges(fullest)); err != nil {
+		return err
+	}
 	if err := readEntryTargets(ctx, client, s, fullest); err != nil {
 		return err
 	}
@@ -93,42 +98,16 @@ func readFullestEntries(ctx context.Context, client *broker.Client, s *Snapshot)
 	return readBacklogAges(ctx, client, s, fullest)
 }
 
-var markerPattern = regexp.MustCompile(string(entry.Names{}.Switching() + "|" + entry.AllIsolated("") + "$"))
-
-// readMarkers fills IsolatesNew and Switching. The broker has a "marker" exchange for each of these
-// flags that is set. A running switchover also has a lock queue with the same name as the marker.
-func readMarkers(ctx context.Context, client *broker.Client, s *Snapshot) error {
-	markers, err := client.Management.Names(ctx, "exchanges", client.VHost, markerPattern)
-	if err != nil {
-		return err
-	}
-	s.Entries.IsolatesNew = slices.Contains(markers, string(entry.AllIsolated(client.Ladder.String())))
-	for names := range s.Entries.Queues {
-		marker := string(names.Switching())
-		if !slices.Contains(markers, marker) {
-			continue
-		}
-		_, err := client.Management.Queue(ctx, client.VHost, marker)
-		if err != nil && !errors.Is(err, management.ErrNotFound) {
-			return err
-		}
-		s.Entries.Switching[names] = err == nil
-	}
-	return nil
-}
-
-// readEntryTargets reads the entry exchanges' outgoing bindings and their target queues.
-func readEntryTargets(ctx context.Context, client *broker.Client, s *Snapshot, entries []entry.Names) error {
-	var exchanges, queues []string
+func entryExchanges(entries []entry.Names) (exchanges []string) {
 	for _, names := range entries {
 		exchanges = append(exchanges, names.Queue())
-		if _, ok := s.Entries.Switching[names]; ok {
-			exchanges = append(exchanges, names.Bypass())
-		}
 	}
-	if err := readBindings(ctx, client, s, exchanges); err != nil {
-		return err
-	}
+	return exchanges
+}
+
+// readEntryTargets reads the target queues. The entry exchanges' bindings must have been read before.
+func readEntryTargets(ctx context.Context, client *broker.Client, s *Snapshot, entries []entry.Names) error {
+	var queues []string
 	for _, names := range entries {
 		if queue := s.ExpectedTarget(names); queue != "" {
 			queues = append(queues, queue)
@@ -145,7 +124,7 @@ func (s *Snapshot) BoundTarget(names entry.Names) string {
 // ExpectedTarget returns the queue that an entry queue should deliver to, even if the binding is
 // missing. It returns "" if only a hash of the target's name is known.
 func (s *Snapshot) ExpectedTarget(names entry.Names) string {
-	if queue := cmp.Or(names.Target(), s.BoundTarget(names)); queue != "" {
+	if queue := cmp.Or(names.Target(), s.BoundTarget(names), findTarget(s.Bindings[names.Splitter()], names)); queue != "" {
 		return queue
 	}
 	return findTarget(s.Bindings[names.Ladder+".delivery"], names)

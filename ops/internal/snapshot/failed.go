@@ -102,9 +102,9 @@ func (s *Snapshot) UnrelatedFailedQueues() (names []string) {
 // MissingFailedQueues returns the failed queues that should exist but do not. Each queue that gets
 // retries from the ladder should have a failed queue.
 func (s *Snapshot) MissingFailedQueues(l *ladder.Ladder) []string {
-	named := map[entry.Names]string{}
+	listed := map[entry.Names]bool{}
 	for _, q := range s.Consumers.Queues {
-		named[entry.Of(l.String(), q.Name)] = q.Name
+		listed[entry.Of(l.String(), q.Name)] = true
 	}
 	missing := slices.Clone(s.Failed.WrongNames)
 	for _, b := range s.Bindings[l.DeliveryExchange()] {
@@ -113,7 +113,10 @@ func (s *Snapshot) MissingFailedQueues(l *ladder.Ladder) []string {
 		}
 		queue := b.Destination
 		if names, isEntry := entryOfBinding(l.String(), b); isEntry {
-			queue = cmp.Or(named[names], names.Target())
+			if listed[names] {
+				continue // a queue also has an entry queue if no consumer of ours has bound it
+			}
+			queue = names.Target()
 		}
 		if _, exists := s.Queue[ladder.FailedQueue(queue)]; queue != "" && !exists {
 			missing = append(missing, ladder.FailedQueue(queue))

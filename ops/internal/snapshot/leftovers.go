@@ -140,7 +140,7 @@ func listEntryObjects(ctx context.Context, client *broker.Client, s *Snapshot) (
 		}
 	}
 	all := entry.Names{Ladder: client.Ladder.String()}
-	prefixes := []string{all.Queue(), all.Bypass(), string(all.Isolated()), string(all.Switching())}
+	prefixes := []string{all.Queue(), all.Splitter(), all.Input(), string(all.Isolated())}
 	for i, prefix := range prefixes {
 		prefixes[i] = regexp.QuoteMeta(prefix)
 	}

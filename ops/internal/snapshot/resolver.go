@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -25,7 +26,7 @@ type Resolver struct {
 	routes *topic.Routes // nil if unknown
 	// queueByAddress maps entry addresses to the names of bound queues.
 	queueByAddress map[string]string
-	entryTargets   map[string]string // the consumer's queue of each entry queue
+	entryTargets   map[string]string // the consumer's queue of each entry queue and splitter
 	// exchanges has the users' exchanges that the ladder is connected to. The value is false if the
 	// exchange would drop every message.
 	exchanges map[string]bool
@@ -51,13 +52,14 @@ func NewResolver(ctx context.Context, client *broker.Client) (*Resolver, error) 
 	}
 	r.routes = topic.RoutesOf(client.Ladder, bindings)
 	for _, b := range bindings {
-		r.queueByAddress[entry.Of(client.Ladder.String(), b.Destination).Address()] = b.Destination
+		queue := cmp.Or(r.entryTargets[b.Destination], b.Destination)
+		r.queueByAddress[entry.Of(client.Ladder.String(), queue).Address()] = queue
 	}
 	return r, nil
 }
 
-// liveBindings returns the bindings of the delivery exchange, except bindings to entry queues that
-// lead to no queue. It fills r.entryTargets and r.exchanges.
+// liveBindings returns the bindings of the delivery exchange, except bindings to entry queues and
+// splitters that lead to no queue. It fills r.entryTargets and r.exchanges.
 func (r *Resolver) liveBindings(ctx context.Context, client *broker.Client) ([]management.Binding, error) {
 	// Check the exchange first, because RabbitMQ can list no bindings for a missing one instead of
 	// failing. After an error all destinations count as bound, and publishing reports the problem.
@@ -155,8 +157,8 @@ func (r *Resolver) Queues(destination string) (queues []string, complete bool) {
 	}
 	_, isExchange := entry.ParseExchangeAddress(destination)
 	complete = !isExchange
-	for _, route := range r.routes.To(destination) {
-		for _, b := range route.Bindings {
+	for _, taken := range r.routes.To(destination) {
+		for _, b := range taken.Bindings {
 			switch {
 			case r.entryTargets[b.Destination] != "":
 				queues = append(queues, r.entryTargets[b.Destination])

@@ -12,8 +12,8 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// A route is one destination of a short-lived queue.
-type route struct{ presence, key string }
+// A sharedRoute is one destination of a short-lived queue.
+type sharedRoute struct{ presence, key string }
 
 // FollowPresence takes the bindings of a ladder's delivery exchange, and makes those of short-lived
 // queues name their queue. Such a queue is bound through its presence exchange and the shared entry
@@ -31,14 +31,14 @@ func FollowPresence(ctx context.Context, client *broker.Client, ladderName strin
 	if err != nil && !errors.Is(err, management.ErrNotFound) {
 		return nil, nil, err
 	}
-	last := map[route]management.Binding{}
+	last := map[sharedRoute]management.Binding{}
 	for _, b := range output {
-		last[route{entry.Of(ladderName, b.Destination).Presence(), b.Key}] = b
+		last[sharedRoute{entry.Of(ladderName, b.Destination).Presence(), b.Key}] = b
 	}
 	for _, b := range all {
 		if !isPresence(b) {
 			bindings = append(bindings, b)
-		} else if end, ok := last[route{b.Destination, b.Key}]; ok {
+		} else if end, ok := last[sharedRoute{b.Destination, b.Key}]; ok {
 			bindings = append(bindings, end)
 		} else {
 			deadEnds = append(deadEnds, b)
@@ -47,8 +47,8 @@ func FollowPresence(ctx context.Context, client *broker.Client, ladderName strin
 	return bindings, deadEnds, nil
 }
 
-// IsShared reports whether a binding from FollowPresence leads through the shared entry queue.
-func IsShared(ladderName string, b management.Binding) bool {
+// isShared reports whether a binding from FollowPresence leads through the shared entry queue.
+func isShared(ladderName string, b management.Binding) bool {
 	return b.Source == entry.SharedQueue(ladderName)
 }
 
@@ -61,11 +61,11 @@ func followDelivery(ctx context.Context, client *broker.Client, s *Snapshot) err
 	}
 	// Look again, because a queue that has left between the two requests is no dead end.
 	again, err := client.Management.BindingsFrom(ctx, client.VHost, delivery)
-	remains := map[route]bool{}
+	remains := map[sharedRoute]bool{}
 	for _, b := range again {
-		remains[route{b.Destination, b.Key}] = true
+		remains[sharedRoute{b.Destination, b.Key}] = true
 	}
-	s.Leftovers.DeadEnds = slices.DeleteFunc(deadEnds, func(b management.Binding) bool { return !remains[route{b.Destination, b.Key}] })
+	s.Leftovers.DeadEnds = slices.DeleteFunc(deadEnds, func(b management.Binding) bool { return !remains[sharedRoute{b.Destination, b.Key}] })
 	return err
 }
 
@@ -73,7 +73,7 @@ func followDelivery(ctx context.Context, client *broker.Client, s *Snapshot) err
 func (s *Snapshot) BehindSharedEntry(l *ladder.Ladder) map[string]bool {
 	queues := map[string]bool{}
 	for _, b := range s.Bindings[l.DeliveryExchange()] {
-		if IsShared(l.String(), b) {
+		if isShared(l.String(), b) {
 			queues[b.Destination] = true
 		}
 	}

@@ -64,7 +64,6 @@ func New() *Snapshot {
 		Entries: Entries{
 			Queues:     map[entry.Names]management.Queue{},
 			BacklogAge: map[entry.Names]time.Duration{},
-			Switching:  map[entry.Names]bool{},
 		},
 		Ladders: Ladders{EntryMessages: map[string]int64{}},
 	}

@@ -15,22 +15,27 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 )
 
-func wrapped(ctx context.Context, l *ladder.Ladder, publisher *ladder.Publisher, conn *rabbitmq.Conn) (*rabbitmq.Consumer, error) {
+func wrapped(ctx context.Context, l *ladder.Ladder, publisher *ladder.Publisher, url string, conn *rabbitmq.Conn) (*rabbitmq.Consumer, error) {
 	// docs: begin
-	if err := publisher.Ping(ctx); err != nil { // declares the ladder
-		return nil, err
-	}
-	key, err := l.BindingKey("invoice")
+	own, err := amqp.Dial(url) // only for binding
 	if err != nil {
 		return nil, err
 	}
-	return rabbitmq.NewConsumer(conn, "billing",
-		rabbitmq.WithConsumerOptionsQueueDurable,
-		rabbitmq.WithConsumerOptionsExchangeOptions(rabbitmq.ExchangeOptions{
-			Name:     l.DeliveryExchange(),
-			Bindings: []rabbitmq.Binding{{RoutingKey: key, BindingOptions: rabbitmq.BindingOptions{Declare: true}}},
-		}),
-	)
+	defer own.Close()
+	ch, err := own.Channel()
+	if err != nil {
+		return nil, err
+	}
+	if _, err := ch.QueueDeclare("billing", true, false, false, false, nil); err != nil { // as the wrapper does
+		return nil, err
+	}
+	if err := publisher.Ping(ctx); err != nil { // declares the ladder
+		return nil, err
+	}
+	if err := l.Bind(ctx, ch, "billing", "invoice"); err != nil {
+		return nil, err
+	}
+	return rabbitmq.NewConsumer(conn, "billing", rabbitmq.WithConsumerOptionsQueueDurable)
 	// docs: end
 }
 
@@ -42,7 +47,7 @@ func TestWrapper(t *testing.T) {
 	publisher := fixture.Connecting(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	conn, err := rabbitmq.NewConn(url)
 	require.NoError(t, err)
-	consumer, err := wrapped(ctx, l, publisher, conn)
+	consumer, err := wrapped(ctx, l, publisher, url, conn)
 	require.NoError(t, err)
 	calls, ended := make(chan *ladder.Delivery, 10), make(chan error, 1)
 	go func() {
@@ -52,17 +57,11 @@ func TestWrapper(t *testing.T) {
 		})
 	}()
 
-	// The wrapper binds before it consumes, and has no other way to say that it has bound.
-	ch := fixture.OpenChannel(t, url)
-	_, err = ch.QueueDeclare("billing", true, false, false, false, nil)
-	require.NoError(t, err)
-	require.NoError(t, ch.PublishWithContext(ctx, "", "billing", false, false, amqp.Publishing{}))
-	fixture.Receive(t, calls)
-
 	require.NoError(t, publisher.PublishDelayed(ctx, "invoice", 30*time.Millisecond, amqp.Publishing{Body: []byte("17")}))
 	d := fixture.Receive(t, calls)
 	assert.Equal(t, "invoice", d.Destination)
 	assert.Equal(t, "17", string(d.Body))
+	assert.Equal(t, l.EntryQueue("billing"), d.Exchange, "the message passes through the entry queue")
 	consumer.Close()
 	require.NoError(t, fixture.Receive(t, ended))
 	require.NoError(t, conn.Close())

@@ -138,6 +138,7 @@ func TestConsumerStartsInTwoDozenRoundTrips(t *testing.T) {
 			for _, start := range []string{"first", "second"} {
 				began, answers, refusals := time.Now(), 25, c.refusals
 				cost := startCost(t, l, url, c.config)
+				answers += max(0, len(c.config.Destinations)-1) // the calls that remove direct bindings share a round trip
 				if c.config.RateLimit.Messages > 0 {
 					answers += 3 // once ready, it declares, joins and counts its roster, which can overtake startCost
 				}
@@ -164,7 +165,7 @@ func TestIsolatedQueuesLogOneErrorTogether(t *testing.T) {
 	for _, queue := range numbered("work-", 3) {
 		configs = append(configs, ladder.ConsumerConfig{Queue: queue, Destinations: []string{queue}, FailedQueue: "failed"})
 	}
-	assert.Equal(t, newLadderRefusals+1+2*len(configs), startCost(t, l, url, configs...).Refusals, "each new queue and its entry are looked for")
+	assert.Equal(t, newLadderRefusals+1+len(configs), startCost(t, l, url, configs...).Refusals, "each new entry queue is looked for")
 	assert.Equal(t, 1, startCost(t, l, url, configs...).Refusals)
 }
 
@@ -196,8 +197,9 @@ func TestIdleConsumerOpensNoChannels(t *testing.T) {
 	fixture.Internals.BinderOf(c).SetRenewInterval(20 * time.Millisecond)
 	fixture.StartConsumer(t, c, doNothing)
 	started := proxy.Traffic()
-	require.Eventually(t, func() bool { return proxy.Traffic().Since(started).Calls > 100 }, testwait.Limit, 5*time.Millisecond)
-	assert.LessOrEqual(t, proxy.Traffic().Since(started).Channels, 2, "one for the requests on each connection")
+	require.Eventually(t, func() bool { return proxy.Traffic().Since(started).Calls > 300 }, testwait.Limit, 5*time.Millisecond)
+	assert.LessOrEqual(t, proxy.Traffic().Since(started).Channels, 3,
+		"one for the requests on each connection, and one if a renewal meets the removal of direct bindings")
 }
 
 func TestRenewalRestoresWhatWasDeleted(t *testing.T) {
@@ -208,6 +210,7 @@ func TestRenewalRestoresWhatWasDeleted(t *testing.T) {
 	fixture.Internals.BinderOf(c).SetRenewInterval(20 * time.Millisecond)
 	fixture.StartConsumer(t, c, doNothing)
 	ch, name := fixture.OpenChannel(t, url), l.EntryQueue("work")
+	names := entry.Of(l.String(), "work")
 	api, err := management.New(management.Config{URL: brokertest.For(t).Broker.ManagementURL(), Timeout: testwait.Limit})
 	require.NoError(t, err)
 	defer api.Close()
@@ -219,13 +222,17 @@ func TestRenewalRestoresWhatWasDeleted(t *testing.T) {
 	key, err := l.BindingKey("work")
 	require.NoError(t, err)
 	for what, remove := range map[string]func() error{
-		"destination":      func() error { return ch.QueueUnbind("work", key, l.DeliveryExchange(), nil) },
+		"destination":      func() error { return ch.ExchangeUnbind(names.Splitter(), key, l.DeliveryExchange(), false, nil) },
+		"splitter":         func() error { return ch.ExchangeDelete(names.Splitter(), false, false) },
+		"input":            func() error { return ch.ExchangeDelete(names.Input(), false, false) },
 		"entry's binding":  func() error { return ch.QueueUnbind("work", "", name, nil) },
 		"entry's exchange": func() error { return ch.ExchangeDelete(name, false, false) },
 		"entry queue":      func() error { _, err := ch.QueueDelete(name, false, false, false); return err },
 	} {
 		require.NoError(t, remove(), what)
-		require.Eventually(t, func() bool { return bindings(l.DeliveryExchange()) == 3 && bindings(name) == 1 }, testwait.Limit, 20*time.Millisecond, what)
+		require.Eventually(t, func() bool {
+			return bindings(l.DeliveryExchange()) == 3 && bindings(names.Splitter()) == 2 && bindings(names.Input()) == 1 && bindings(name) == 1
+		}, testwait.Limit, 20*time.Millisecond, what)
 	}
 }
 

@@ -220,7 +220,7 @@ func TestConsumerRemovesTheDirectBindingOfAShortLivedQueue(t *testing.T) {
 	require.NoError(t, err)
 	fixture.Internals.BinderOf(c).SetRenewInterval(50 * time.Millisecond)
 	fixture.StartConsumer(t, c, func(context.Context, *ladder.Delivery) error { return nil })
-	assert.True(t, hasOneRoute())
+	assert.True(t, testwait.Poll(testwait.Limit, hasOneRoute))
 	require.NoError(t, l.Bind(testwait.Context(t), ch, "pod", "news"))
 	assert.True(t, testwait.Poll(testwait.Limit, hasOneRoute))
 }
@@ -266,9 +266,11 @@ func TestShortLivedQueueIsBoundDirectlyIfItMust(t *testing.T) {
 func TestUnbindNeedsOnlyThePermissionsOfBind(t *testing.T) {
 	t.Parallel()
 	l, url := twoLevels(t), brokertest.VHost(t)
-	fixture.DeclareBound(t, fixture.Declare(t, l, url), l, "mailer", "news", "sport")
+	fixture.DeclareBound(t, fixture.Declare(t, l, url), l, "mailer")
 	restricted := fixture.AsUser(t, url, "^$", "^mailer$", `\.delivery$`)
-	require.NoError(t, l.Unbind(testwait.Context(t), fixture.OpenChannel(t, restricted), "mailer", "news", "sport"))
+	ch := fixture.OpenChannel(t, restricted)
+	require.NoError(t, l.Bind(testwait.Context(t), ch, "mailer", "news", "sport"))
+	require.NoError(t, l.Unbind(testwait.Context(t), ch, "mailer", "news", "sport"))
 
 	var log fixture.LockedBuffer
 	connection := fixture.Patient(restricted)

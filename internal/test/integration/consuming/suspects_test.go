@@ -40,6 +40,7 @@ type crashingService struct {
 func newCrashingService(t *testing.T, routingKey string, arguments amqp.Table) *crashingService {
 	t.Helper()
 	s := &crashingService{t: t, ladder: fixture.Small(t), url: brokertest.VHost(t), handled: map[string]bool{}}
+	brokertest.UseLevels(t, s.url) // the stand-in for holding queues rejects messages, which clears a suspect
 	s.channel = fixture.OpenChannel(t, s.url)
 	arguments["x-queue-type"] = "quorum"
 	_, err := s.channel.QueueDeclare("work", true, false, false, false, arguments)

@@ -27,7 +27,7 @@ func TestTemporaryQueueGetsObjectsWhenNeeded(t *testing.T) {
 		ours, owners          amqp.Table
 		autoDelete, transient bool
 	}{
-		"our x-expires":       {ours: amqp.Table{"x-queue-type": "classic", "x-expires": anHour, "x-max-length": 99, "x-overflow": "reject-publish"}},
+		"our x-expires":       {ours: amqp.Table{"x-queue-type": "classic", "x-expires": anHour, "x-max-length": 99}},
 		"the owner's expires": {owners: amqp.Table{"x-queue-type": "quorum", "x-expires": anHour}},
 		"auto-delete":         {owners: amqp.Table{"x-queue-type": "classic", "x-dead-letter-exchange": "amq.fanout"}, autoDelete: true},
 		"transient":           {owners: amqp.Table{"x-queue-type": "classic"}, transient: true},

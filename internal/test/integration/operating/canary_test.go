@@ -125,7 +125,7 @@ func TestCanaryIsInterrupted(t *testing.T) {
 			require.ErrorIs(t, <-ended, context.Canceled)
 			queue := ""
 			for _, d := range s.inspect().Destinations {
-				if strings.HasPrefix(d.Destination, "ladder-canary.") && !strings.HasSuffix(d.Target, ".level-entry") {
+				if strings.HasPrefix(d.Destination, "ladder-canary.") && !strings.Contains(d.Target, ".level-") {
 					queue = d.Target
 				}
 			}

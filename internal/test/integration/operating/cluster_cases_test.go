@@ -56,7 +56,7 @@ func (s *site) growsAsAdvised(nodes []*brokertest.Broker) {
 		c.ManagementURL, c.Connection.Logger = nodes[2].ManagementURL(), slog.New(slog.NewTextHandler(&log, nil))
 	})
 	s.until("it has one finding besides the pause", func() bool { return len(third.inspect().Findings) == 2 })
-	found := third.findsSaying(ops.FewMembers, "ladder "+s.ladder.String(), "and 6 more")
+	found := third.findsSaying(ops.FewMembers, "ladder "+s.ladder.String(), "and 8 more")
 	assert.Equal(s, ops.Warning, found.Severity)
 	assert.NotContains(s, found.Remedy, "unrelated")
 	api, err := url.Parse(nodes[2].ManagementURL())

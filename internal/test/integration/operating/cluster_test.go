@@ -38,14 +38,13 @@ func TestFaultLongInspectACluster(t *testing.T) {
 	// A quorum ladder has a classic destination on the third node.
 	_, err = ch.QueueDeclare("far", true, false, false, false, nil)
 	require.NoError(t, err)
-	require.NoError(t, quorum.ladder.Bind(testwait.Context(t), ch, "far", "far"))
+	bindPastTheSplitter("far", "far")(quorum)
 	found := quorum.findsSaying(ops.ClassicInCluster, "queue far", "32 messages")
 	assert.Equal(t, ops.Warning, found.Severity)
-	assert.Contains(t, found.Remedy, "isolate far`")
+	assert.Contains(t, found.Remedy, "bind far far`")
 	_, err = ch.QueueDeclare("apart", true, false, false, false, nil)
 	require.NoError(t, err)
-	require.NoError(t, quorum.ladder.Bind(testwait.Context(t), ch, "apart", "apart"))
-	require.NoError(t, isolate(testwait.Context(t), quorum.operator, checked, "apart")) // so it is healthy at the end
+	require.NoError(t, quorum.ladder.Bind(testwait.Context(t), ch, "apart", "apart")) // with an entry queue, it is healthy at the end
 
 	filled := quorum.filledLadder()
 	require.NoError(t, nodes[2].Stop(testwait.Context(t)))

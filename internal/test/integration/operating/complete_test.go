@@ -27,9 +27,10 @@ func TestACompletedExportRestoresAllExchanges(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 1})
 	const unusual = "a queue with spaces"
-	require.NoError(t, s.operator.Declare(fixture.Unhurried(t), ops.ConsumerObjects{Queue: unusual}, ops.ConsumerObjects{Queue: "deleted"}))
+	require.NoError(t, s.operator.Declare(fixture.Unhurried(t),
+		ops.ConsumerObjects{Queue: unusual, Destinations: []string{"mail"}}, ops.ConsumerObjects{Queue: "deleted", Destinations: []string{"mail"}}))
 	names := entry.Of(s.ladder.String(), unusual)
-	for _, mark := range []entry.Mark{names.Isolated(), names.Switching(), names.Paused(), names.PauseHint(), entry.AllIsolated(names.Ladder)} {
+	for _, mark := range []entry.Mark{names.Isolated(), names.Paused(), names.PauseHint(), entry.AllIsolated(names.Ladder)} {
 		s.mark(mark)
 	}
 	s.do(func(ch *amqp.Channel) error {
@@ -37,8 +38,6 @@ func TestACompletedExportRestoresAllExchanges(t *testing.T) {
 			config.Name = map[ladder.QueueType]string{ladder.Classic: "prefix"}[config.QueueType]
 			require.NoError(t, fixture.MustLadder(t, config).DeclareParking(fixture.Unhurried(t), ch))
 		}
-		require.NoError(t, ch.ExchangeDeclare(names.Bypass(), "fanout", true, false, true, false, amqp.Table{"alternate-exchange": string(names.Switching())}))
-		require.NoError(t, ch.ExchangeBind(names.Bypass(), "*.a", s.ladder.DeliveryExchange(), false, nil))
 		_, err := ch.QueueDelete("deleted", false, false, false)
 		return err
 	})
@@ -93,6 +92,7 @@ func TestACompletedExportRestoresAllExchanges(t *testing.T) {
 	var routes []struct{ Destination string }
 	require.NoError(t, json.Unmarshal(call(http.MethodGet, "exchanges", restored.Vhost, "/"+s.ladder.DeliveryExchange()+"/bindings/source", nil), &routes))
 	assert.Equal(t, 1, strings.Count(fmt.Sprint(routes), entry.SharedInfix), "only the queue pod is restored: %v", routes)
+	assert.Contains(t, fmt.Sprint(routes), names.Splitter())
 	timed := entry.Of(s.ladder.String(), boundQueue)
 	require.Contains(t, fmt.Sprint(exchanges(restored.Vhost)), timed.Paused())
 	call(http.MethodDelete, "queues", restored.Vhost, "/"+timed.PauseTimer(), nil)

@@ -33,6 +33,7 @@ func TestFaultRemoveEntries(t *testing.T) {
 	}
 	for name, test := range map[string]func(*site){
 		"a message waits": func(s *site) {
+			require.NoError(s, isolate(fixture.Unhurried(s), s.operator, checked, full))
 			s.putDue("waits", full, 0, amqp.Table{})
 			keeps(s, s.operator.Remove(fixture.Unhurried(s)))
 			assert.Contains(s, s.exchanges(), s.ladder.DeliveryExchange())
@@ -52,6 +53,8 @@ func TestFaultRemoveEntries(t *testing.T) {
 		},
 		"left behind": func(s *site) {
 			s.declareConsumers(hashedQueue)
+			s.strandSplitter("gone", "news")
+			s.strandBypass("switched")
 			s.do(func(ch *amqp.Channel) error { return s.ladder.Remove(fixture.Unhurried(s), ch, ladder.Force()) })
 			o := s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(s.user(ops.OperatorPermissions(s.ladder))) })
 			require.NoError(s, o.Remove(fixture.Unhurried(s)))

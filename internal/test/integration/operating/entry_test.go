@@ -40,7 +40,6 @@ func TestFullQueueDelaysNoOthers(t *testing.T) {
 	assert.Zero(t, fixture.AllArrived(t, 100, fixture.Collect(t, fixture.ChannelOn(t, s.conn), l, full)), "when it has room again")
 }
 
-// The queue existed before, so only its retries pass the entry.
 func TestRetriesOfAFullQueueDelayNoOthers(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
@@ -92,7 +91,8 @@ func TestWhatPassesTheEntry(t *testing.T) {
 	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: c})
 	ch := fixture.ChannelOn(t, s.conn)
 	fixture.DeclareBound(t, ch, l, "existing")
-	fixture.DeclareBound(t, ch, l, "unprepared", "unprepared", l.RetryDestination("unprepared"))
+	fixture.DeclareBound(t, ch, l, "unprepared", l.RetryDestination("unprepared"))
+	s.bindByHand("unprepared", "unprepared")
 	fixture.DeclareBound(t, ch, l, "pattern")
 	require.NoError(t, ch.QueueBind("pattern", "#.pattern", l.DeliveryExchange(), false, nil))
 	require.NoError(t, s.operator.Declare(fixture.Unhurried(t), ops.ConsumerObjects{Queue: "passive", Destinations: []string{"passive"}, Arguments: refusing()}))
@@ -108,17 +108,17 @@ func TestWhatPassesTheEntry(t *testing.T) {
 		config ladder.ConsumerConfig
 		want   map[int]int
 	}{
-		"new":        {ladder.ConsumerConfig{Queue: "new"}, retries},
+		"new":        {ladder.ConsumerConfig{Queue: "new"}, all},
 		"limited":    {ladder.ConsumerConfig{Queue: "limited", QueueArguments: refusing()}, all},
 		"odd name":   {ladder.ConsumerConfig{Queue: "größe.#", QueueArguments: refusing()}, all},
 		"passive":    {ladder.ConsumerConfig{Queue: "passive", Passive: true}, all},
-		"existing":   {ladder.ConsumerConfig{Queue: "existing", QueueArguments: refusing()}, retries},
+		"existing":   {ladder.ConsumerConfig{Queue: "existing", QueueArguments: refusing()}, all},
 		"pattern":    {ladder.ConsumerConfig{Queue: "pattern"}, retries},
-		"deleted":    {ladder.ConsumerConfig{Queue: boundQueue, QueueArguments: refusing()}, retries},
-		"temporary":  {ladder.ConsumerConfig{Queue: "temporary", QueueArguments: temporary}, retries},
+		"deleted":    {ladder.ConsumerConfig{Queue: boundQueue, QueueArguments: refusing()}, all},
+		"temporary":  {ladder.ConsumerConfig{Queue: "temporary", QueueArguments: temporary}, all},
 		"unprepared": {ladder.ConsumerConfig{Queue: "unprepared", Passive: true}, none},
 	} {
-		if test.config.Connection = c; !test.config.Passive {
+		if test.config.Connection = c; !test.config.Passive && destination != "pattern" {
 			test.config.Destinations = []string{destination}
 		}
 		got, _ := retrying(t, l, test.config)
@@ -175,11 +175,12 @@ func TestBindingAnIsolatedQueue(t *testing.T) {
 	require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "new", Destinations: []string{"twice", "again", "gone"}}))
 	require.NoError(t, s.operator.Bind(ctx, "new", "again", "added"))
 	require.NoError(t, s.operator.Unbind(ctx, "new", "gone"))
-	s.do(func(ch *amqp.Channel) error { return l.Bind(ctx, ch, "new", "twice") })
+	s.do(func(ch *amqp.Channel) error { return l.Bind(ctx, ch, "new", "again") })
+	s.bindByHand("new", "twice")
 
 	got, _ := retrying(t, l, ladder.ConsumerConfig{Connection: c, Queue: "new", Destinations: []string{"twice"}})
-	s.finds(ops.DestinationDoubled, "queue new") // only an operator can unbind without a risk
-	require.NoError(t, isolate(ctx, s.operator, checked, "new"))
+	s.until("the direct binding is gone", func() bool { return slices.Equal([]string{s.splitter("new")}, s.boundTo("twice")) })
+	assert.True(t, s.isIsolated("new"))
 	sendMany(t, p, l, 1, "gone", "twice", "again", "added")
 	fixture.WaitForCount(t, s.url, l.ParkingQueue(), 1)
 	assert.Zero(t, fixture.AllArrived(t, 6, got))
@@ -224,7 +225,7 @@ func TestFaultSickQueuesDelayNoOthers(t *testing.T) {
 	require.NoError(t, err)
 	fixture.LogQueuesOnFailure(t, nodes[0])
 	vhost := nodes[0].LastingVHost(t)
-	s := newSiteIn(t, nodes[0], nodes[0].URL(vhost), brief).isolatingNew()
+	s := newSiteIn(t, nodes[0], nodes[0].URL(vhost), brief)
 	l, c := s.ladder, fixture.Patient(s.url)
 	sick := map[string][]string{}
 	for queue, arguments := range map[string]amqp.Table{

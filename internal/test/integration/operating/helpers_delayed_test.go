@@ -109,9 +109,19 @@ func (s *site) putDue(id, destination string, delay time.Duration, headers amqp.
 // putReady puts a ready message into a holding queue. Its header says that it is due after dueIn.
 func (s *site) putReady(id string, dueIn, expiration time.Duration) {
 	s.Helper()
-	route, err := s.ladder.Route(0, boundDestination)
-	require.NoError(s, err)
-	s.publish(s.ladder.HoldingQueue(boundDestination), route.Key, amqp.Publishing{
+	s.putReadyWithKey(s.heldKeys(boundDestination)[0], id, dueIn, expiration)
+}
+
+// heldKeys returns the routing key that publishers give a held message, and the key of zeros, which
+// a stored message can have.
+func (s *site) heldKeys(destination string) []string {
+	return []string{string(s.ladder.AppendKey(nil, 1, destination)), string(s.ladder.AppendKey(nil, 0, destination))}
+}
+
+// putReadyWithKey is like putReady, for any routing key.
+func (s *site) putReadyWithKey(key, id string, dueIn, expiration time.Duration) {
+	s.Helper()
+	s.publish(s.ladder.HoldingQueue(boundDestination), key, amqp.Publishing{
 		MessageId: id, Expiration: strconv.FormatInt(expiration.Milliseconds(), 10),
 		Headers: amqp.Table{ladder.HeaderNotBefore: time.Now().Add(dueIn).UnixMilli()},
 	})

@@ -16,6 +16,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
@@ -58,7 +59,8 @@ func sendMany(tb testing.TB, p *ladder.Publisher, l *ladder.Ladder, n int, desti
 	require.NoError(tb, p.PublishBatch(testwait.Context(tb), batch, fixture.Internals.WholeDelay()))
 }
 
-// keepSending publishes a message every few milliseconds. stop returns how many.
+// keepSending publishes a message every few milliseconds, every other one with a delay. stop returns
+// how many.
 func keepSending(t *testing.T, p *ladder.Publisher, destination string) (stop func() int) {
 	t.Helper()
 	sending, end := context.WithCancel(t.Context())
@@ -142,13 +144,61 @@ func declareOrders(s *site) {
 	require.NoError(s, s.isolatingNew().operator.Declare(testwait.Context(s), ops.ConsumerObjects{Queue: "orders", Destinations: []string{"order"}}))
 }
 
-// nextPassEntry waits for first attempts that show where the destinations lead.
-func (s *site) nextPassEntry(got *fixture.Arrivals, want bool) {
+// undelayedPassEntry publishes a message without a delay, and reports whether it has passed the entry
+// queue. The queue must be empty and have no consumer.
+func (s *site) undelayedPassEntry(queue, destination string) bool {
 	s.Helper()
-	since := len(got.List())
-	s.until("messages take the new way", func() bool {
-		return slices.ContainsFunc(got.List()[since:], func(a fixture.Arrival) bool {
-			return a.Attempt == 1 && (a.Exchange == s.ladder.EntryQueue(a.From)) == want
-		})
+	return s.passesEntry(queue, destination, 0)
+}
+
+// passesEntry is like undelayedPassEntry, for any delay. It checks that the message arrives once.
+func (s *site) passesEntry(queue, destination string, delay time.Duration) bool {
+	s.Helper()
+	s.putDue("probe", destination, delay, amqp.Table{})
+	s.waitForDepth(queue, 1)
+	got := s.take(queue)
+	require.Len(s, got, 1)
+	return got[0].Exchange == s.ladder.EntryQueue(queue)
+}
+
+func (s *site) isIsolated(queue string) bool {
+	s.Helper()
+	return slices.Contains(s.exchanges(), string(entry.Of(s.ladder.String(), queue).Isolated()))
+}
+
+// keyOf returns the binding key of a destination, which may have wildcards.
+func (s *site) keyOf(destination string) string {
+	return strings.Repeat("*.", s.ladder.Config().Levels) + destination
+}
+
+// bindByHand binds a queue to the delivery exchange.
+func (s *site) bindByHand(queue, destination string) {
+	s.Helper()
+	s.do(func(ch *amqp.Channel) error {
+		return ch.QueueBind(queue, s.keyOf(destination), s.ladder.DeliveryExchange(), false, nil)
 	})
 }
+
+// bindingsFrom returns the bindings of an exchange.
+func (s *site) bindingsFrom(exchange string) []management.Binding {
+	s.Helper()
+	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: testwait.Limit})
+	require.NoError(s, err)
+	defer api.Close()
+	bindings, err := api.BindingsFrom(testwait.Context(s), s.vhost, exchange)
+	require.NoError(s, err)
+	return bindings
+}
+
+// boundTo returns the queues and exchanges that the delivery exchange sends a destination to.
+func (s *site) boundTo(destination string) (names []string) {
+	s.Helper()
+	for _, b := range s.bindingsFrom(s.ladder.DeliveryExchange()) {
+		if b.Key == s.keyOf(destination) {
+			names = append(names, b.Destination)
+		}
+	}
+	return names
+}
+
+func (s *site) splitter(queue string) string { return entry.Of(s.ladder.String(), queue).Splitter() }

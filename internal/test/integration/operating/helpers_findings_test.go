@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -29,6 +30,23 @@ func headlines(r *ops.Report) (all []string) {
 		all = append(all, fmt.Sprint(f.Severity, " ", f.Code, " ", f.Object))
 	}
 	return all
+}
+
+// bindPastTheSplitter binds a queue straight to the delivery exchange, as a program does by hand.
+func bindPastTheSplitter(queue, destination string) func(*site) {
+	return func(s *site) {
+		s.Helper()
+		key, err := s.ladder.BindingKey(destination)
+		require.NoError(s, err)
+		s.do(func(ch *amqp.Channel) error { return ch.QueueBind(queue, key, s.ladder.DeliveryExchange(), false, nil) })
+	}
+}
+
+// inboxBoundDirectly replaces the route of the bound queue by a direct binding.
+func inboxBoundDirectly(s *site) {
+	s.Helper()
+	deleteExchange("PREFIX.level-switching." + boundQueue)(s)
+	bindPastTheSplitter(boundQueue, boundDestination)(s)
 }
 
 // reported returns what a glance says about a queue.

@@ -2,6 +2,7 @@ package operating_test
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -22,7 +23,7 @@ func TestRealignUnblocksAHoldingQueue(t *testing.T) {
 	s := withoutStandIn(t)
 	got := s.collect()
 	s.putReady("clock behind", -time.Hour, 40*time.Minute)
-	s.putReady("header ignored", 20*time.Minute, 80*time.Minute)
+	s.putReadyWithKey(s.heldKeys(boundDestination)[1], "header ignored", 20*time.Minute, 80*time.Minute)
 	s.putReady("long delay", -time.Minute, 2*time.Hour)
 	s.putReady("blocked", 0, time.Millisecond)
 	result, err := s.operator.Realign(fixture.Unhurried(t), nil)
@@ -39,12 +40,36 @@ func TestRealignUnblocksAHoldingQueue(t *testing.T) {
 func TestMoveWithoutTheAPINamesHoldingQueues(t *testing.T) {
 	t.Parallel()
 	from, to := withoutStandIn(t), newSite(t, brokertest.For(t).Broker, fixture.Slow(fixture.Named("new")))
-	from.putReady("clock behind", -time.Hour, 40*time.Minute)
+	for _, key := range from.heldKeys(boundDestination) {
+		from.putReadyWithKey(key, key, -time.Hour, 40*time.Minute)
+	}
 	result, err := from.newOperator(withoutAPI).Move(fixture.Unhurried(t), to.operator, nil)
 	require.NoError(t, err)
-	assert.Equal(t, 1, result.Done)
+	assert.Equal(t, 2, result.Done)
 	assert.Contains(t, strings.Join(result.Unseen, "\n"), "messages in holding queues")
-	fixture.WaitForCount(t, to.url, to.ladder.Level(2), 1)
+	fixture.WaitForCount(t, to.url, to.ladder.Level(2), 2)
+}
+
+// A unit has ten minutes, so a message would outlast the test if its key were taken for a delay.
+func TestHeldMessagesArriveAndReplayWithEitherKey(t *testing.T) {
+	t.Parallel()
+	s := withoutStandIn(t)
+	got := s.collect()
+	for _, key := range slices.Concat(s.heldKeys(boundDestination), s.heldKeys("nobody")) {
+		s.putReadyWithKey(key, key, 0, time.Millisecond)
+	}
+	got.WaitFor(t, 2)
+	fixture.WaitForCount(t, s.url, s.ladder.ParkingQueue(), 2)
+
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(fixture.Unhurried(t), ch, boundQueue, "nobody") })
+	result, err := s.operator.ReplayParked(fixture.Unhurried(t), nil, nil)
+	require.NoError(t, err)
+	assert.Equal(t, 2, result.Done)
+	var destinations []string
+	for _, a := range got.WaitFor(t, 4) {
+		destinations = append(destinations, a.Destination)
+	}
+	assert.Equal(t, []string{boundDestination, boundDestination, "nobody", "nobody"}, destinations)
 }
 
 // The message is too new for the statistics when the move begins.

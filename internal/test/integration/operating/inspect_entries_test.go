@@ -33,7 +33,7 @@ func TestReportNamesTheQueueBehindAnEntry(t *testing.T) {
 		{Destination: "order", Target: queue, Isolated: true},
 	}, got)
 
-	// Only the entry connects the queue to the ladder now.
+	// Only the splitter connects the queue to the ladder now.
 	require.NoError(t, s.operator.Unbind(testwait.Context(t), queue, s.ladder.RetryDestination(queue)))
 	glance, err := s.operator.Glance(testwait.Context(t))
 	require.NoError(t, err)
@@ -60,20 +60,17 @@ func TestFindingsOfEntries(t *testing.T) {
 	})
 	s.findsSaying(ops.DestinationDoubled, "queue orders", "matches its retries")
 	unbind("orders", "PREFIX.delivery", "#")(s)
-	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(testwait.Context(t), ch, "orders", "order") })
+	bindPastTheSplitter("orders", "order")(s)
 	assert.Equal(t, ops.Error, s.findsSaying(ops.DestinationDoubled, "queue orders", "for order come twice").Severity)
-	assert.Contains(t, s.finds(ops.DestinationRejects, "queue orders").Remedy, "isolate orders`")
-	s.do(func(ch *amqp.Channel) error {
-		return ch.ExchangeDeclare(prefixed(s, "PREFIX.level-switching.orders"), "fanout", true, false, true, false, nil)
-	})
-	s.finds(ops.IsolationInterrupted, "queue orders")
-	require.NoError(t, isolate(testwait.Context(t), s.operator, checked, "orders"))
+	assert.Contains(t, s.finds(ops.DestinationRejects, "queue orders").Remedy, "bind orders order`")
+	require.NoError(t, s.operator.Bind(testwait.Context(t), "orders", "order"))
 	s.healthy()
 
 	inOrder(deleteQueue("orders"), queueLike("orders", nil))(s)
 	assert.Equal(t, ops.Error, s.findsSaying(ops.BindingMissing, entry, "declared again").Severity)
-	require.NoError(t, s.operator.Bind(testwait.Context(t), "orders", s.ladder.RetryDestination("orders")))
+	require.NoError(t, s.operator.Bind(testwait.Context(t), "orders", "order"))
 	s.healthy()
+	bindPastTheSplitter(s.ladder.EntryQueue("orders"), "order")(s) // this route outlasts the queue
 	deleteQueue("orders")(s)
 	assert.Contains(t, s.findsSaying(ops.BindingMissing, entry, "no queue").Remedy, "unbind orders order`")
 	require.NoError(t, s.operator.Unbind(testwait.Context(t), "orders", "order"))
@@ -95,6 +92,7 @@ func TestFaultLongInspectAFullQueue(t *testing.T) {
 	}
 	eval("application:set_env(rabbit, dead_letter_worker_publisher_confirm_timeout, 3600000).")
 	s := newSite(t, broker, ladder.Config{Name: "Zoe's", Levels: 1})
+	inboxBoundDirectly(s)
 	setPolicy("queues", "^inbox", false, map[string]any{"max-length": 1, "overflow": "reject-publish"})(s)
 	route, err := s.ladder.Route(time.Second, boundDestination)
 	require.NoError(t, err)
@@ -102,8 +100,8 @@ func TestFaultLongInspectAFullQueue(t *testing.T) {
 		s.publish(route.Exchange, route.Key, amqp.Publishing{})
 	}
 	found := s.findsSaying(ops.DeadLettersStuck, "queue "+s.ladder.Level(0), "inbox (full)")
-	assert.Contains(t, found.Remedy, "isolate inbox`")
-	require.NoError(t, isolate(testwait.Context(t), s.operator, checked, boundQueue))
+	assert.Contains(t, found.Remedy, "bind inbox email.delivery`")
+	require.NoError(t, s.operator.Bind(testwait.Context(t), boundQueue, boundDestination))
 	began := time.Now()
 	retryNow(found)
 

@@ -1,28 +1,19 @@
 package operating_test
 
 import (
-	"log/slog"
-	"maps"
-	"net/http"
-	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
+	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
-	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -32,116 +23,99 @@ func TestIsolateNeitherLosesNorDoubles(t *testing.T) {
 	s := newSite(t, brokertest.For(t).Broker, brief)
 	l, c, ctx := s.ladder, fixture.Patient(s.url), fixture.Unhurried(t)
 	fixture.DeclareBound(t, fixture.ChannelOn(t, s.conn), l, "second", boundDestination)
-	config := ladder.ConsumerConfig{Connection: c, Queue: boundQueue, Destinations: []string{boundDestination}, Retry: ladder.FixedSteps{0}}
-	var got fixture.Arrivals
-	fixture.Start(t, l, config, failOnce(&got))
-	stop := keepSending(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: c}), boundDestination)
+	got := s.collect()
+	publisher := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: c})
+	require.NoError(t, publisher.Ping(ctx)) // it may declare holding queues
 	before := s.exchanges()
+	stop := keepSending(t, publisher, boundDestination)
 	proxy, through := brokertest.Proxied(t, s.url)
-	proxy.Slow(brokertest.Upstream, 1500) // messages pass between any two calls
+	proxy.Slow(brokertest.Upstream, 3000) // messages pass between any two calls
 	operator := s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(through) })
 
-	for i, how := range []ops.IsolateConfig{checked, undone} {
-		done := make(chan error, 1)
-		go func() { done <- isolate(ctx, operator, how, boundQueue) }()
-		s.until("it has begun", func() bool {
-			return len(done) > 0 || slices.Contains(s.exchanges(), string(entry.Of(l.String(), boundQueue).Switching()))
+	for _, how := range []ops.IsolateConfig{checked, undone} {
+		require.NoError(t, isolate(ctx, operator, how, boundQueue))
+		since := len(got.List())
+		s.until("undelayed messages take the new way", func() bool {
+			return slices.ContainsFunc(got.List()[since:], func(a fixture.Arrival) bool {
+				undelayed := strings.HasPrefix(a.RoutingKey, "0.0.")
+				return undelayed && (a.Exchange == l.DeliveryExchange()) == how.Undo
+			})
 		})
-		fixture.Start(t, l, config, failOnce(&got))
-		require.NoError(t, <-done)
-		s.nextPassEntry(&got, i == 0)
 	}
-	assert.Zero(t, fixture.AllArrived(t, 2*stop(), &got), "doubled")
+	assert.Zero(t, fixture.AllArrived(t, stop(), got), "doubled")
 	assert.ElementsMatch(t, before, s.exchanges())
 }
 
-// Consumers bind nothing until a switchover has ended, so the command's limit must not end it.
-func TestFaultIsolateOutlastsASlowCall(t *testing.T) {
+func TestOnlyAnIsolatedQueueBuffersUndelayedMessages(t *testing.T) {
 	t.Parallel()
-	const limit = 10 * time.Second
 	s := newSite(t, brokertest.For(t).Broker, brief)
-	proxy, through := brokertest.Proxied(t, s.url)
-	var stalled atomic.Bool
-	operator := s.filtered(func(*http.Request) bool {
-		if slices.Contains(s.exchanges(), string(entry.Of(s.ladder.String(), boundQueue).Switching())) && !stalled.Swap(true) {
-			proxy.Stall(brokertest.Downstream)
-			time.AfterFunc(limit+2*time.Second, proxy.Pass)
-		}
-		return true
-	}, func(c *ops.Config) {
-		c.Connection = fixture.Patient(through)
-		c.Connection.Heartbeat = testwait.Limit
-	}).operator
-	require.NoError(t, isolate(deadline.PerCall(fixture.Unhurried(t), limit), operator, forced, boundQueue))
-	assert.True(t, stalled.Load())
-	s.healthy()
+	l, ctx, ch := s.ladder, fixture.Unhurried(t), fixture.ChannelOn(t, s.conn)
+	s.durableQueue("full", amqp.Table{"x-queue-type": "classic", "x-max-length": int64(1), "x-overflow": "reject-publish"})
+	require.NoError(t, s.operator.Bind(ctx, "full", "news"))
+	require.NoError(t, ch.Confirm(false))
+	accepted := func() bool {
+		confirm, err := ch.PublishWithDeferredConfirm(l.DeliveryExchange(), "0.0.news", false, false, amqp.Publishing{})
+		require.NoError(t, err)
+		return confirm.Wait()
+	}
+	require.True(t, accepted())
+	assert.False(t, accepted(), "by default")
+	require.NoError(t, isolate(ctx, s.operator, checked, "full"))
+	assert.True(t, accepted(), "isolated")
+	require.NoError(t, isolate(ctx, s.operator, undone, "full"))
+	assert.False(t, accepted(), "undone")
 }
 
-// The management API fails while only the bypass leads to the queue: before or after the flip.
-func TestInterruptedIsolateCanBeFinishedOrUndone(t *testing.T) {
+func TestIsolateMovesBindingsToTheSplitter(t *testing.T) {
 	t.Parallel()
-	for name, test := range map[string]struct {
-		failing string
-		finish  bool
-	}{"finished": {".delivery/bindings", true}, "undone": {".bypass.", false}} {
+	toEntry := func(s *site) {
+		require.NoError(s, s.operator.Declare(fixture.Unhurried(s), ops.ConsumerObjects{Queue: "work"}))
+		s.mark(entry.Of(s.ladder.String(), "work").Isolated())
+		s.bindByHand(s.ladder.EntryQueue("work"), "order.paid")
+	}
+	doubled := func(s *site) {
+		require.NoError(s, s.operator.Bind(fixture.Unhurried(s), "work", "order.paid"))
+		s.bindByHand("work", "order.*")
+	}
+	both := []ops.IsolateConfig{checked, undone}
+	for name, c := range map[string]struct {
+		prepare func(*site)
+		key     string
+		calls   []ops.IsolateConfig
+	}{
+		"direct":                     {func(s *site) { s.bindByHand("work", "order.paid") }, "order.paid", both},
+		"to the entry queue":         {toEntry, "order.paid", both},
+		"to the entry queue, undone": {toEntry, "order.paid", both[1:]},
+		"a wildcard that doubles":    {doubled, "order.*", both},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t, brokertest.For(t).Broker, brief)
-			ctx, got, bypass := fixture.Unhurried(t), s.collect(), entry.Of(s.ladder.String(), boundQueue).Bypass()
-			api, err := url.Parse(s.broker.ManagementURL())
-			require.NoError(t, err)
-			proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: api.Scheme, Host: api.Host})
-			proxy.Transport = &http.Transport{DisableKeepAlives: true}
-			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				exchanges, err := s.broker.Exchanges(ctx, s.vhost)
-				assert.NoError(t, err)
-				if strings.Contains(r.URL.Path, test.failing) && slices.Contains(exchanges, bypass) {
-					assert.ErrorContains(t, isolate(ctx, s.operator, undone, boundQueue), "another operator")
-					w.WriteHeader(http.StatusForbidden)
-					return
-				}
-				proxy.ServeHTTP(w, r)
-			}))
-			defer server.Close()
-			api.Host = server.Listener.Addr().String()
-			stop := keepSending(t, fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), boundDestination)
-
-			failing := s.newOperator(func(c *ops.Config) { c.ManagementURL = api.String() })
-			require.ErrorContains(t, isolate(ctx, failing, forced, boundQueue), "run the command again")
-			s.nextPassEntry(got, !test.finish)
-			if test.finish {
-				require.NoError(t, isolate(ctx, s.operator, forced, boundQueue))
-			} else {
-				require.NoError(t, isolate(ctx, s.operator, undone, boundQueue))
+			s.durableQueue("work", nil)
+			c.prepare(s)
+			for _, how := range c.calls {
+				require.NoError(t, isolate(fixture.Unhurried(t), s.operator, how, "work"))
+				assert.Equal(t, []string{s.splitter("work")}, s.boundTo(c.key))
+				assert.Equal(t, !how.Undo, s.isIsolated("work"))
+				assert.Equal(t, !how.Undo, s.undelayedPassEntry("work", "order.paid"))
+				assert.True(t, s.passesEntry("work", "order.paid", brief.Unit))
 			}
-			s.nextPassEntry(got, test.finish)
-			assert.Zero(t, fixture.AllArrived(t, stop(), got), "doubled")
-			assert.NotContains(t, s.exchanges(), bypass)
+			if c.key == "order.*" {
+				assert.True(t, s.undelayedPassEntry("work", "order.sent"), "a splitter matches no wildcards")
+			}
 		})
 	}
-}
-
-func TestFaultConsumerStartsAfterAnInterruptedIsolate(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, brief)
-	s.mark(entry.Of(s.ladder.String(), boundQueue).Switching())
-	var log fixture.LockedBuffer
-	c := fixture.Patient(s.url)
-	c.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	got, _ := retrying(t, s.ladder, ladder.ConsumerConfig{Connection: c, Queue: boundQueue, Destinations: []string{boundDestination, "added"}})
-	sendMany(t, fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: c}), s.ladder, 1, boundDestination, "added")
-	fixture.WaitForCount(t, s.url, s.ladder.ParkingQueue(), 1)
-	got.WaitFor(t, 2)
-	assert.Contains(t, log.String(), "if it was interrupted, run it again")
 }
 
 func TestIsolateRefuses(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
 	ctx, before := fixture.Unhurried(t), s.exchanges()
-	s.collect()
+	s.durableQueue("direct", nil)
+	s.bindByHand("direct", "news")
+	fixture.Collect(t, fixture.ChannelOn(t, s.conn), s.ladder, "direct")
 	require.ErrorIs(t, s.operator.Unbind(ctx, "", boundDestination), ladder.ErrInvalidConfig)
-	require.ErrorIs(t, isolate(ctx, s.operator, checked, boundQueue), ops.ErrOtherConsumers)
+	require.ErrorIs(t, isolate(ctx, s.operator, checked, "direct"), ops.ErrOtherConsumers)
 	require.ErrorIs(t, isolate(ctx, s.operator, checked, "typo"), ladder.ErrTopologyMissing)
 	require.ErrorIs(t, isolate(ctx, s.beside(fixture.Slow()).operator, checked, boundQueue), ladder.ErrTopologyMissing)
 	require.ErrorIs(t, isolate(ctx, s.operator, checked, s.ladder.Level(0)), ladder.ErrInvalidConfig)
@@ -158,66 +132,62 @@ func TestIsolateAll(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
 	l, ctx, ch := s.ladder, fixture.Unhurried(t), fixture.ChannelOn(t, s.conn)
-	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)})
 	_, err := ch.QueueDeclare("temporary", false, false, true, false, nil)
 	require.NoError(t, err)
-	require.NoError(t, l.Bind(ctx, ch, "temporary", boundDestination))
+	require.NoError(t, l.Bind(ctx, ch, "temporary", "temporary"))
+	fixture.DeclareBound(t, ch, l, hashedQueue, hashedQueue)
+	s.durableQueue("direct", nil)
+	s.bindByHand("direct", "direct")
 
-	queues, err := s.operator.Isolate(ctx, ops.IsolateConfig{All: true})
+	var progress []string
+	queues, err := s.operator.Isolate(ctx, ops.IsolateConfig{All: true, Progress: func(done, total int) {
+		progress = append(progress, fmt.Sprint(done, " of ", total))
+	}})
 	require.NoError(t, err)
-	assert.Equal(t, []string{boundQueue}, queues)
-	require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "later"}))
-	require.NoError(t, s.operator.Bind(ctx, "later", boundDestination))
-	got := fixture.Collect(t, ch, l, boundQueue, "later")
-	sendMany(t, p, l, 1, boundDestination)
-	s.until("both pass their entries", func() bool { return entered(l, got.List())[1] == 2 })
+	assert.Equal(t, []string{"direct", boundQueue, hashedQueue}, queues)
+	assert.Equal(t, []string{"1 of 3", "2 of 3", "3 of 3"}, progress)
+
+	require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "later-declared", Destinations: []string{"later-declared"}}))
+	fixture.DeclareBound(t, ch, l, "later-on-a-channel", "later-on-a-channel")
+	s.durableQueue("later-without-api", nil)
+	require.NoError(t, s.newOperator(withoutAPI).Bind(ctx, "later-without-api", "later-without-api"))
+	s.durableQueue("expiring", amqp.Table{"x-queue-type": "quorum", "x-expires": int64(3_600_000)})
+	require.NoError(t, s.operator.Bind(ctx, "expiring", "expiring"))
+	permanent := []string{"direct", "later-declared", "later-on-a-channel", "later-without-api", hashedQueue}
+	for _, queue := range permanent {
+		assert.True(t, s.undelayedPassEntry(queue, queue), queue)
+	}
+	assert.False(t, s.undelayedPassEntry("expiring", "expiring"))
 
 	queues, err = s.operator.Isolate(ctx, ops.IsolateConfig{All: true, Undo: true})
 	require.NoError(t, err)
-	assert.Equal(t, []string{boundQueue, "later"}, queues)
-	sendMany(t, p, l, 1, boundDestination)
-	s.until("both arrive", func() bool { return len(got.List()) == 4 })
-	assert.Equal(t, 2, entered(l, got.List())[1])
+	assert.ElementsMatch(t, append(permanent, boundQueue), queues)
+	for _, queue := range permanent {
+		assert.False(t, s.undelayedPassEntry(queue, queue), queue)
+	}
 	assert.NotContains(t, strings.Join(s.exchanges(), " "), "isolated")
 }
 
-func TestIsolateAllCoversQueuesThatOthersDeclare(t *testing.T) {
+func TestIsolateAllSkipsQueuesThatAPolicyExpires(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
-	l, ctx, ch := s.ladder, fixture.Unhurried(t), fixture.ChannelOn(t, s.conn)
-	for _, queue := range []string{"before", "bind", "declare", "refused", "consumed"} {
-		fixture.DeclareBound(t, ch, l, queue)
+	ctx, ch := fixture.Unhurried(t), fixture.ChannelOn(t, s.conn)
+	expires := map[string]any{"expires": 3_600_000}
+	s.ruleQueues("user", false, expires)
+	s.ruleQueues("operator", true, expires)
+	for queue, arguments := range map[string]amqp.Table{"user": nil, "operator": nil, "argument": {"x-expires": int64(3_600_000)}, "auto": nil} {
+		s.addQueue(queue, queue == "auto", arguments)
+		require.NoError(t, s.ladder.Bind(ctx, ch, queue, "news"))
 	}
-	fixture.DeclareBound(t, ch, l, "direct", "news")
-	_, err := ch.QueueDeclare("temporary", true, false, false, false, amqp.Table{"x-expires": int64(3_600_000)})
+	queues, err := s.operator.Isolate(ctx, ops.IsolateConfig{All: true})
 	require.NoError(t, err)
-	require.NoError(t, s.operator.Bind(ctx, "before", "news"))
-	s.isolatingNew()
+	assert.Equal(t, []string{boundQueue}, queues)
+	s.addQueue("user-unbound", false, nil)
+	require.ErrorIs(t, isolate(ctx, s.operator, checked, "user-unbound"), ladder.ErrInvalidConfig)
 
-	got := fixture.Collect(t, ch, l, "consumed") // such a consumer could bind its queue
-	for _, queue := range []string{"bind", "direct", "temporary", "consumed"} {
-		require.NoError(t, s.operator.Bind(ctx, queue, "news"))
-	}
-	require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "declare", Destinations: []string{"news"}}))
-	var log fixture.LockedBuffer
-	withoutEntries := s.newOperator(func(c *ops.Config) {
-		c.Connection = fixture.Patient(fixture.AsUser(t, s.url, `^(?!.*entry)`, ".*", ".*"))
-		c.Connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	})
-	require.NoError(t, withoutEntries.Bind(ctx, "refused", "news"))
-	assert.Contains(t, log.String(), "isolate refused")
-
-	want := map[string]bool{"before": false, "bind": true, "declare": true, "direct": false, "temporary": false, "refused": false}
-	others := fixture.Collect(t, ch, l, slices.Collect(maps.Keys(want))...)
-	want["consumed"] = false
-	sendMany(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), l, 1, "news")
-	s.until("each queue gets the message", func() bool { return len(got.List())+len(others.List()) >= len(want) })
-	isolated := map[string]bool{}
-	for _, a := range append(got.List(), others.List()...) {
-		isolated[a.From] = a.Exchange == l.EntryQueue(a.From)
-	}
-	assert.Equal(t, want, isolated)
-	for _, f := range s.inspect().Findings {
-		assert.NotEqual(t, ops.DestinationDoubled, f.Code, f)
-	}
+	s.ruleQueues(boundQueue, false, expires)
+	queues, err = s.operator.Isolate(ctx, ops.IsolateConfig{All: true, Undo: true})
+	require.NoError(t, err)
+	assert.Equal(t, []string{boundQueue}, queues, "it was isolated before its policy")
+	assert.NoError(t, isolate(ctx, s.operator, checked, "user"), "Bind can't see the policy, and has given it an entry queue")
 }

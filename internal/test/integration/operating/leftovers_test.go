@@ -23,6 +23,63 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
+// strandSplitter leaves a splitter without its queue, as a crash of a broker with Mnesia can.
+func (s *site) strandSplitter(queue, destination string) {
+	s.Helper()
+	names := entry.Of(s.ladder.String(), queue)
+	s.do(func(ch *amqp.Channel) error {
+		require.NoError(s, ch.ExchangeDeclare(names.Splitter(), "direct", true, true, true, false, amqp.Table{"alternate-exchange": names.Input()}))
+		return ch.ExchangeBind(names.Splitter(), s.keyOf(destination), s.ladder.DeliveryExchange(), false, nil)
+	})
+}
+
+// strandBypass leaves a bypass in front of a mark that has the splitter's name.
+func (s *site) strandBypass(queue string) {
+	s.Helper()
+	s.mark(entry.Mark(s.splitter(queue)))
+	s.do(func(ch *amqp.Channel) error {
+		return ch.ExchangeDeclare(s.ladder.String()+".bypass."+queue, "fanout", true, false, true, false, amqp.Table{"alternate-exchange": s.splitter(queue)})
+	})
+}
+
+// The queue is bound again while one of Clean's deletions is on its way to the broker.
+func TestCleanLeavesAWholeRouteToAQueueThatComesBack(t *testing.T) {
+	t.Parallel()
+	const deleteExchange, deleteQueue = "\x00\x28\x00\x14\x00\x00", "\x00\x32\x00\x28\x00\x00" // class, method and a reserved field
+	for name, c := range map[string]struct {
+		method string
+		object func(entry.Names) string
+	}{
+		"entry exchange": {deleteExchange, entry.Names.Queue},
+		"splitter":       {deleteExchange, entry.Names.Splitter},
+		"entry queue":    {deleteQueue, entry.Names.Queue},
+		"input":          {deleteExchange, entry.Names.Input},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, ctx := newSite(t, brokertest.For(t).Broker, brief), fixture.Unhurried(t)
+			_, err := fixture.ChannelOn(t, s.conn).QueueDelete(boundQueue, false, false, false)
+			require.NoError(t, err)
+			s.strandSplitter(boundQueue, boundDestination)
+			proxy, through := brokertest.Proxied(t, s.url)
+			object := c.object(entry.Of(s.ladder.String(), boundQueue))
+			stalled := proxy.StallAt(c.method + string([]byte{byte(len(object))}) + object)
+			o := s.afterStatistics(s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(through) }), 0)
+			done := make(chan error, 1)
+			go func() {
+				_, err := o.Clean(ctx)
+				done <- err
+			}()
+			fixture.Receive(t, stalled)
+			s.declare()
+			proxy.Pass()
+			require.NoError(t, fixture.Receive(t, done))
+			assert.True(t, s.passesEntry(boundQueue, boundDestination, brief.Unit))
+			assert.True(t, s.passesEntry(boundQueue, entry.Of(s.ladder.String(), boundQueue).Address(), brief.Unit), "a retry")
+		})
+	}
+}
+
 func TestFaultCleanDeletesOnlyLeftovers(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
@@ -36,6 +93,9 @@ func TestFaultCleanDeletesOnlyLeftovers(t *testing.T) {
 	s.publish("", "has-failed.failed", amqp.Publishing{})
 	mark := entry.Of(l.String(), "marked").Isolated()
 	s.mark(mark)
+	s.strandSplitter("gone", "stranded")
+	s.strandSplitter("returns", "for.ret")
+	s.strandBypass("marked")
 	require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: "payment.failed"}))
 	s.addQueue("foreign.failed", false, nil)
 	s.addQueue("target.failed", false, declare.FailedQueueArguments())
@@ -54,20 +114,22 @@ func TestFaultCleanDeletesOnlyLeftovers(t *testing.T) {
 	defer api.Close()
 	s.until("the entry is unbound", func() bool {
 		bindings, err := api.BindingsTo(ctx, s.vhost, l.EntryQueue("returns"))
-		return err == nil && len(bindings) == 1
+		return err == nil && len(bindings) == 2
 	})
+	s.until("the splitter is unbound", func() bool { return len(s.boundTo("for.ret")) == 0 })
 	s.addQueue("returns", false, nil)
 	require.NoError(t, fixture.Receive(t, done))
 
 	assert.ElementsMatch(t, []string{
 		l.EntryQueue("gone"), l.EntryQueue(hashed), l.EntryQueue("has-failed"), "gone.failed", hashed + ".failed",
 	}, cleaned.Queues)
-	assert.Contains(t, cleaned.Exchanges, string(mark))
+	assert.Subset(t, cleaned.Exchanges, []string{string(mark), s.splitter("gone"), entry.Of(l.String(), "gone").Input()})
 	assert.NotRegexp(t, "gone|marked|has-failed|-[0-9a-f]{64}", strings.Join(s.exchanges(), " "))
 	assert.Equal(t, 1, fixture.MessageCount(t, s.url, "has-failed.failed"), brokertest.LostOrEarly)
 	bindings, err := api.BindingsTo(ctx, s.vhost, l.EntryQueue("returns"))
 	require.NoError(t, err)
-	assert.Len(t, bindings, 3, "those of the default exchange, the retries and the destination")
+	assert.Len(t, bindings, 3, "those of the default exchange, the retries and the input")
+	assert.Equal(t, []string{s.splitter("returns")}, s.boundTo("for.ret"))
 	assert.False(t, slices.ContainsFunc(s.inspect().Findings, func(f ops.Finding) bool { return f.Code == ops.Leftovers }))
 
 	// A retry that has waited meanwhile is parked.
@@ -101,14 +163,12 @@ func TestFaultCleanUndoesAllForQueuesThatComeBack(t *testing.T) {
 	s := newSmallSite(t)
 	l, ctx, ch := s.ladder, fixture.Unhurried(t), fixture.ChannelOn(t, s.conn)
 	const hashed = "pod with spaces"
-	for _, queue := range []string{"relinked", hashed, "switching"} {
+	for _, queue := range []string{"relinked", hashed, "stranded"} {
 		require.NoError(t, s.operator.Declare(ctx, ops.ConsumerObjects{Queue: queue, Arguments: refusing(), Destinations: []string{"for." + queue[:3]}}))
 		_, err := ch.QueueDelete(queue, false, false, false)
 		require.NoError(t, err)
 	}
-	bypass := entry.Of(l.String(), "switching").Bypass()
-	require.NoError(t, ch.ExchangeDeclare(bypass, "fanout", true, false, true, false, nil))
-	require.NoError(t, ch.ExchangeBind(bypass, "*.bypassed", l.DeliveryExchange(), false, nil))
+	s.strandSplitter("stranded", "news")
 	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: testwait.Limit})
 	require.NoError(t, err)
 	defer api.Close()
@@ -120,7 +180,7 @@ func TestFaultCleanUndoesAllForQueuesThatComeBack(t *testing.T) {
 	address, on := doctored(t, s.broker, rewrite{"/api/queues/" + s.vhost + "/relinked.failed/bindings", func(answer any) any {
 		if looks.Add(1) == 2 {
 			assert.NoError(t, ch.QueueBind(boundQueue, "", l.EntryQueue("relinked"), false, nil))
-			for _, queue := range []string{hashed, "switching"} {
+			for _, queue := range []string{hashed, "stranded"} {
 				_, err := ch.QueueDeclare(queue, true, false, false, false, nil)
 				assert.NoError(t, err)
 			}

@@ -85,4 +85,13 @@ func TestFaultListingsShowWhatSingleRequestsShow(t *testing.T) {
 	assert.Contains(t, fmt.Sprint(got.Findings, got.Notes), "amq.topic")
 	assert.True(t, refusedBindings.Load())
 	assert.True(t, refusedQueues.Load())
+
+	var aboutRoutes atomic.Int64
+	survey(s.filtered(func(r *http.Request) bool {
+		if strings.Contains(r.URL.Path, ".level-switching") || strings.Contains(r.URL.Path, ".buffer") {
+			aboutRoutes.Add(1)
+		}
+		return true
+	}).operator)
+	assert.Zero(t, aboutRoutes.Load(), "requests about a single splitter or input")
 }

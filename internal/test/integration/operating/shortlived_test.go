@@ -40,10 +40,10 @@ func TestCommandsKnowShortLivedQueues(t *testing.T) {
 	s := newSite(t, brokertest.For(t).Broker, brief)
 	l, ctx := s.ladder, fixture.Unhurried(t)
 	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)})
-	bindDirectly := func(ch *amqp.Channel) error { return l.Bind(ctx, ch, "pod", "news") }
+	bind := func(ch *amqp.Channel) error { return l.Bind(ctx, ch, "pod", "news") }
 	s.durableQueue("pod", shortLived())
 
-	s.do(bindDirectly)
+	s.do(bind)
 	assert.Contains(t, s.notes(), "Temporary queues are bound directly: pod.")
 	s.healthy()
 
@@ -55,7 +55,9 @@ func TestCommandsKnowShortLivedQueues(t *testing.T) {
 	require.NoError(t, err)
 	assert.True(t, slices.ContainsFunc(glance.Queues, func(q ops.ConsumerQueue) bool { return q.Queue == "pod" }))
 
-	s.do(bindDirectly)
+	s.do(bind)
+	assert.Len(t, s.boundTo("news"), 1, "the queue keeps its route")
+	s.bindByHand("pod", "news")
 	assert.Contains(t, s.notes(), "Messages come twice")
 	s.healthy()
 

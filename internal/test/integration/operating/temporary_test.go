@@ -2,7 +2,6 @@ package operating_test
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"testing"
 
@@ -45,29 +44,21 @@ func TestMissingDeadLetterQueueIsFoundAndRepaired(t *testing.T) {
 	fixture.WaitForCount(t, s.url, "pod.failed", 1)
 }
 
-func TestTemporaryQueueThatCanRefuseCanBeIsolated(t *testing.T) {
+func TestTemporaryQueueThatCanRefuseDelaysNoOthers(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
-	l, ctx := s.ladder, fixture.Unhurried(t)
-	var log fixture.LockedBuffer
-	connection := fixture.Patient(s.url)
-	connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	l, c := s.ladder, fixture.Patient(s.url)
 	stop := fixture.Start(t, l, ladder.ConsumerConfig{
-		Connection: connection, Queue: "pod", Destinations: []string{"price"},
+		Connection: c, Queue: "pod", Destinations: []string{"price"},
 		QueueArguments: amqp.Table{"x-queue-type": "classic", "x-expires": int64(3_600_000), "x-max-length": 1, "x-overflow": "reject-publish"},
 	}, func(context.Context, *ladder.Delivery) error { return nil })
-	assert.Contains(t, log.String(), " isolate pod")
 	require.NoError(t, stop())
-	assert.Contains(t, s.finds(ops.DestinationRejects, "queue pod").Remedy, " isolate pod`")
-	queues, err := s.operator.Isolate(ctx, ops.IsolateConfig{Queues: []string{"pod"}, Force: true})
-	require.NoError(t, err)
-	assert.Equal(t, []string{"pod"}, queues)
-
 	got := s.collect()
-	sendMany(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), l, 50, "price", boundDestination)
+	sendMany(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: c}), l, 50, "price", boundDestination)
 	assert.Zero(t, fixture.AllArrived(t, 50, got))
 
-	_, err = fixture.ChannelOn(t, s.conn).QueueDelete("pod", false, false, false)
-	require.NoError(t, err)
-	s.findsSaying(ops.BindingMissing, "queue "+l.EntryQueue("pod"), "parks the messages for price")
+	require.NoError(t, isolate(fixture.Unhurried(t), s.operator, checked, "pod"))
+	assert.True(t, s.isIsolated("pod"))
+	deleteQueue("pod")(s)
+	assert.Empty(t, s.boundTo("price"))
 }

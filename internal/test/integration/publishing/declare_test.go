@@ -197,9 +197,10 @@ func TestBind(t *testing.T) {
 
 	err = l.Bind(testwait.Context(t), ch, "no such queue", "third", "fourth")
 	require.ErrorIs(t, err, ladder.ErrTopologyMissing)
-	require.ErrorIs(t, err, amqp.ErrClosed, "the second is named as not bound because the broker closed the channel")
-	assert.ErrorContains(t, err, "third")
-	assert.ErrorContains(t, err, "fourth")
+	assert.ErrorContains(t, err, "no such queue")
+	exchanges, err := brokertest.For(t).Broker.Exchanges(testwait.Context(t), fixture.VHostOf(t, url))
+	require.NoError(t, err)
+	assert.NotContains(t, exchanges, l.EntryQueue("no such queue"))
 }
 
 func TestRemove(t *testing.T) {

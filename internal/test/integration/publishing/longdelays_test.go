@@ -81,7 +81,7 @@ func TestFaultLongDelaysOfAYear(t *testing.T) {
 		require.Equal(t, delay.String(), string(message.Body), brokertest.LostOrEarly)
 		// A busy test can look too late to see an early hop, but the broker has noted its second.
 		deaths, _ := message.Headers["x-death"].([]any)
-		require.Len(t, deaths, len(stays(l, delay)))
+		require.Len(t, deaths, len(stays(l, delay))+1, "one for each level, and one for the entry queue")
 		last, _ := deaths[0].(amqp.Table)
 		arrived, _ := last["time"].(time.Time)
 		assert.GreaterOrEqual(t, arrived.Unix(), start.Add(delay).Unix(), brokertest.LostOrEarly+"the delay of %s", delay)

@@ -1,0 +1,124 @@
+package binder
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/route"
+	"github.com/rabbitladder/ladder/internal/session"
+)
+
+// This file sends the steps of a route.Plan.
+
+// sendEach sends the steps of each key, and continues after a key that the broker refuses.
+func (b *Binder) sendEach(ctx context.Context, on session.Caller, verb string, keys []string, steps [][]route.Step) error {
+	var errs []error
+	for i, key := range keys {
+		if err := on.Pipeline(ctx, requestsFor(on, steps[i])...); err != nil {
+			errs = append(errs, b.destinationError(verb, b.destinationOf(key), session.Explain(err)))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// sendAll is like sendEach, but takes one round trip if the broker refuses nothing.
+func (b *Binder) sendAll(ctx context.Context, on session.Caller, verb string, keys []string, steps [][]route.Step) error {
+	if len(keys) == 0 {
+		return nil
+	}
+	requests := requestsFor(on, slices.Concat(steps...))
+	return declare.Batch(ctx, on, verb+" queue "+b.queue.Name, requests, func() error { return b.sendEach(ctx, on, verb, keys, steps) })
+}
+
+func (b *Binder) destinationError(verb, destination string, err error) error {
+	return fmt.Errorf("ladder: %s queue %s, destination %.80q: %w", verb, b.queue.Name, destination, err)
+}
+
+// destinationOf is the inverse of BindingKey.
+func (b *Binder) destinationOf(key string) string {
+	example, _ := b.ladder.BindingKey("x")
+	return strings.TrimPrefix(key, strings.TrimSuffix(example, "x"))
+}
+
+// requestsFor returns the requests for steps. They share a round trip only on the library's own
+// connections, because a request that follows a refused one can close the connection.
+func requestsFor(on session.Caller, steps []route.Step) (requests []session.Request) {
+	if _, own := on.(*session.Session); own && slices.ContainsFunc(steps, isQueueUnbind) {
+		return []session.Request{inOneRoundTrip(steps)}
+	}
+	for _, step := range steps {
+		requests = append(requests, request(step))
+	}
+	return requests
+}
+
+// inOneRoundTrip returns a request that sends steps in one round trip, although queue.unbind always
+// has an answer. Each of those calls waits in a goroutine. The calls can get each other's answers,
+// which does no harm, because the answers are all the same.
+func inOneRoundTrip(steps []route.Step) session.Request {
+	return func(ch *amqp.Channel, _ bool) error {
+		errs := make([]error, len(steps))
+		var unbinds sync.WaitGroup
+		for i, step := range steps {
+			switch last := i == len(steps)-1; {
+			case last:
+				if !isQueueUnbind(step) {
+					unbinds.Wait() // this step has another kind of answer
+				}
+				errs[i] = request(step)(ch, false)
+			case isQueueUnbind(step):
+				// Messages arrive twice until the broker gets this step, so let it go before the next.
+				started := make(chan struct{})
+				unbinds.Go(func() {
+					close(started)
+					errs[i] = request(step)(ch, false)
+				})
+				<-started
+			default:
+				errs[i] = request(step)(ch, true)
+			}
+			if !isQueueUnbind(step) && errs[i] != nil {
+				break
+			}
+		}
+		unbinds.Wait()
+		// Only one call gets the broker's refusal. The others find the channel closed.
+		if i := slices.IndexFunc(errs, func(err error) bool { return err != nil && !errors.Is(err, amqp.ErrClosed) }); i >= 0 {
+			return errs[i]
+		}
+		return cmp.Or(errs...)
+	}
+}
+
+func isQueueUnbind(step route.Step) bool {
+	unbind, ok := step.(route.Unbind)
+	return ok && !unbind.ToExchange
+}
+
+func request(step route.Step) session.Request {
+	return func(ch *amqp.Channel, noWait bool) error {
+		switch s := step.(type) {
+		case route.Exchange:
+			return ch.ExchangeDeclare(s.Name, s.Kind, !s.Transient, s.AutoDelete, true, noWait, amqp.Table{"alternate-exchange": s.Alternate})
+		case route.Bind:
+			if s.ToExchange {
+				return ch.ExchangeBind(s.Destination, s.Key, s.Source, noWait, nil)
+			}
+			return ch.QueueBind(s.Destination, s.Key, s.Source, noWait, nil)
+		case route.Unbind:
+			if s.ToExchange {
+				return ch.ExchangeUnbind(s.Destination, s.Key, s.Source, noWait, nil)
+			}
+			return ch.QueueUnbind(s.Destination, s.Key, s.Source, nil)
+		}
+		panic(fmt.Sprintf("ladder: unknown step %T", step))
+	}
+}
