@@ -28,6 +28,8 @@ const (
 const (
 	undelayedIs   = "one queue, no delay"
 	slackNone     = "ladder"
+	fourServices  = "ladder, four entry queues"
+	boundDirectly = "ladder, bound directly"
 	slackPercent  = "ladder, slack 1 %"
 	slackEighth   = "ladder, slack 12.5 %"
 	nserviceBusIs = "NServiceBus copy"
@@ -37,15 +39,18 @@ const (
 func capacitySystems(queueType ladder.QueueType) ([]*system, error) {
 	var systems []*system
 	for _, of := range []struct {
-		name   string
-		config ladder.Config
+		name     string
+		services int
+		config   ladder.Config
 	}{
-		{slackNone, ladder.Config{}},
-		{slackPercent, ladder.Config{Slack: 0.01}},
-		{slackEighth, ladder.Config{Slack: 0.125}},
+		{slackNone, 1, ladder.Config{}},
+		{fourServices, 4, ladder.Config{}},
+		{boundDirectly, 0, ladder.Config{}},
+		{slackPercent, 1, ladder.Config{Slack: 0.01}},
+		{slackEighth, 1, ladder.Config{Slack: 0.125}},
 	} {
 		of.config.Name, of.config.Unit, of.config.QueueType = "capacity", capacityUnit, queueType
-		s, err := ladderSystem(of.name, of.config)
+		s, err := servicesSystem(of.name, of.config, of.services)
 		if err != nil {
 			return nil, err
 		}
@@ -109,6 +114,8 @@ func capacity(ctx context.Context, l *lab) (*section, error) {
 	}
 	s.targets = append(
 		s.targets,
+		target{what: "one entry queue to a direct binding", got: measured.ratio(slackNone, boundDirectly), want: 0.75},
+		target{what: "four entry queues to a direct binding", got: measured.ratio(fourServices, boundDirectly), want: 0.9},
 		target{what: "slack 1 % to NServiceBus", got: measured.ratio(slackPercent, nserviceBusIs), want: 1.6},
 		target{what: "slack 12.5 % to NServiceBus", got: measured.ratio(slackEighth, nserviceBusIs), want: 2},
 		target{what: "slack 12.5 % to Kombu", got: measured.ratio(slackEighth, kombuIs), want: 2.5},
@@ -168,7 +175,8 @@ func capacityOf(ctx context.Context, l *lab, queueType ladder.QueueType, rounds 
 		title: fmt.Sprintf("Capacity, %s queues", queueType),
 		text: fmt.Sprintf("Messages per second from publish to delivery, with a fixed number on their way: one bare sender publishes "+
 			"the next one when one arrives. Delays are uniform over 1 to %d units of %s. NServiceBus's and Kombu's ladders have 28 "+
-			"levels, ours %d. Without a delay, messages go straight into the queue that the others end in, so that is the physical limit. "+
+			"levels, ours %d. Theirs bind the queue directly. Ours lead through an entry queue, which the hops don't count. "+
+			"Without a delay, messages go straight into the queue that the others end in, so that is the physical limit. "+
 			"The warm-up lasts until as many messages have arrived as are on their way, but at least %s and at most %s. Then %s are measured. "+
 			"The last column is the method's own limit: the messages on their way, divided by the mean delay. A system close to it "+
 			"could do more, so systems with fewer hops get more messages.",
@@ -187,7 +195,8 @@ func encoded(of *system) (delay time.Duration, hops float64, err error) {
 		if err != nil {
 			return 0, 0, err
 		}
-		written := strings.ReplaceAll(strings.TrimSuffix(key, destination), ".", "")
+		words, _, _ := strings.Cut(key, destination)
+		written := strings.ReplaceAll(words, ".", "")
 		value, err := strconv.ParseUint(written, 2, 32)
 		if err != nil {
 			return 0, 0, err

@@ -62,7 +62,7 @@ func toExchange(ctx context.Context, l *lab) (*section, error) {
 	return &section{
 		title: "Delays to an exchange",
 		text: "The method is that of the capacity, with quorum queues and without slack. The exchange is a topic exchange with one " +
-			"subscriber. The destination's queue is bound directly, so it has no entry queue.",
+			"subscriber. The destination's messages pass through the entry queue of one queue.",
 		tables:  []table{t},
 		targets: []target{{what: "an exchange to a destination", got: measured.ratio(routed.name, plain.name), want: 0.75}},
 	}, nil

@@ -25,7 +25,7 @@ func holdingSystem(name string, queues int) (*system, error) {
 	if err != nil {
 		return nil, err
 	}
-	objects, names, key := l.Holding(), l.HoldingQueues(), string(l.AppendKey(nil, 0, destination))
+	objects, names, key := l.Holding(), l.HoldingQueues(), string(l.AppendKey(nil, 1, destination))
 	s.topology.Exchanges = append(s.topology.Exchanges, objects.Exchanges...)
 	s.topology.Queues = append(s.topology.Queues, objects.Queues...)
 	s.topology.Bindings = append(s.topology.Bindings, objects.Bindings...)

@@ -106,11 +106,11 @@ func settingsCapacity(ctx context.Context, l *lab) (table, error) {
 		switch c.name {
 		case slackNone:
 			setups = append(setups, setup{defaultsAre, defaultWorkerPrefetch, rate}, setup{raisedWorkersAre, raisedPrefetch, rate})
-		case slackPercent, slackEighth, nserviceBusIs:
+		case boundDirectly, slackPercent, slackEighth, nserviceBusIs:
 			setups = append(setups, setup{c.name, defaultWorkerPrefetch, rate})
 		}
 	}
-	return compareSetups(ctx, l, "Delays, six hops without slack", setups, defaultsAre, nserviceBusIs)
+	return compareSetups(ctx, l, "Delays, six hops without slack", setups, defaultsAre, boundDirectly, nserviceBusIs)
 }
 
 func settingsBurst(ctx context.Context, l *lab) (table, error) {

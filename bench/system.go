@@ -2,13 +2,17 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/inside"
+	"github.com/rabbitladder/ladder/internal/route"
 )
 
 const (
@@ -29,25 +33,73 @@ type system struct {
 	route func(time.Duration) (exchange, key string, err error)
 }
 
-// ladderSystem returns a ladder of this library with the sink bound to its delivery exchange.
+// ladderSystem returns a ladder of this library with the sink bound as a consumer binds its queue.
 func ladderSystem(name string, config ladder.Config) (*system, error) {
+	return servicesSystem(name, config, 1)
+}
+
+// servicesSystem returns a ladder whose messages take turns among the destinations and entry queues
+// of several services. All of them end in the sink, so that only the route differs from that of
+// other systems. Without services or entry queues, the sink is bound directly.
+func servicesSystem(name string, config ladder.Config, services int) (*system, error) {
 	l, err := ladder.New(config)
 	if err != nil {
 		return nil, err
 	}
-	key, err := l.BindingKey(destination)
-	if err != nil {
-		return nil, err
+	s := &system{name: name, ours: true, topology: l.Topology()}
+	s.topology.Queues = append(s.topology.Queues, sinkQueue(l.Config().QueueType))
+	destinations := []string{destination}
+	for i := 1; i < services; i++ {
+		destinations = append(destinations, destination+"-"+strconv.Itoa(i))
 	}
-	topology := l.Topology()
-	topology.Queues = append(topology.Queues, sinkQueue(l.Config().QueueType))
-	topology.Bindings = append(topology.Bindings, ladder.Binding{
-		Source: l.DeliveryExchange(), Destination: sinkName, Target: ladder.ToQueue, Key: key,
-	})
-	return &system{name: name, ours: true, topology: topology, route: func(d time.Duration) (exchange, key string, err error) {
-		r, err := l.Route(d, destination)
+	facts := route.Facts{Kind: route.Permanent}
+	facts.Refused.Entry = services == 0 || l.EntryQueue(sinkName) == ""
+	for _, to := range destinations {
+		if err := s.addService(l, facts, to); err != nil {
+			return nil, err
+		}
+	}
+	var turn atomic.Int64
+	s.route = func(d time.Duration) (exchange, key string, err error) {
+		r, err := l.Route(d, destinations[turn.Add(1)%int64(len(destinations))])
 		return r.Exchange, r.Key, err
-	}}, nil
+	}
+	return s, nil
+}
+
+// addService adds the route of a queue that has the name of its destination, but ends in the sink.
+func (s *system) addService(l *ladder.Ladder, facts route.Facts, to string) error {
+	key, err := l.BindingKey(to)
+	if err != nil {
+		return err
+	}
+	plan := inside.Of(l).RouteTo(l, to).Plan(facts, []string{key})
+	var t ladder.Topology
+	if plan.Route.HasSplitter() {
+		t = inside.Of(l).EntryObjects(l, to)
+	}
+	for _, step := range slices.Concat(plan.Prepare, plan.Keys[0]) {
+		switch step := step.(type) {
+		case route.Exchange:
+			arguments := map[string]any{"alternate-exchange": step.Alternate}
+			t.Exchanges = append(t.Exchanges, ladder.Exchange{Name: step.Name, Kind: step.Kind, Internal: true, Arguments: arguments})
+		case route.Bind:
+			b := ladder.Binding{Source: step.Source, Destination: step.Destination, Target: ladder.ToQueue, Key: step.Key}
+			if step.ToExchange {
+				b.Target = ladder.ToExchange
+			}
+			t.Bindings = append(t.Bindings, b)
+		}
+	}
+	for i, b := range t.Bindings {
+		if b.Destination == to {
+			t.Bindings[i].Destination = sinkName
+		}
+	}
+	s.topology.Exchanges = append(s.topology.Exchanges, t.Exchanges...)
+	s.topology.Queues = append(s.topology.Queues, t.Queues...)
+	s.topology.Bindings = append(s.topology.Bindings, t.Bindings...)
+	return nil
 }
 
 // otherLevels is the number of levels of NServiceBus's and Kombu's ladders.

@@ -64,7 +64,23 @@ func TestLadderSystem(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, "x.25x1ms.level-02", exchange)
 	assert.Equal(t, strings.Repeat("0.", 22)+"1.0.1."+destination, key)
-	assert.Contains(t, s.topology.Bindings, ladder.Binding{
-		Source: "x.25x1ms.delivery", Destination: sinkName, Target: ladder.ToQueue, Key: strings.Repeat("*.", 25) + destination,
-	})
+}
+
+func TestServicesSystem(t *testing.T) {
+	t.Parallel()
+	for services, want := range map[int][]string{
+		0: {sinkName},
+		1: {"x.1x1s.level-switching." + destination},
+		2: {"x.1x1s.level-switching." + destination, "x.1x1s.level-switching." + destination + "-1"},
+	} {
+		s, err := servicesSystem(slackNone, ladder.Config{Name: "x", Levels: 1}, services)
+		require.NoError(t, err)
+		var bound []string
+		for _, b := range s.topology.Bindings {
+			if strings.HasPrefix(b.Key, "*."+destination) {
+				bound = append(bound, b.Destination)
+			}
+		}
+		assert.Equal(t, want, bound)
+	}
 }
