@@ -22,6 +22,7 @@ services:
     volumes:
       - data:/var/lib/rabbitmq
       - ./rabbitmq.conf:/etc/rabbitmq/rabbitmq.conf:ro
+      - ./advanced.config:/etc/rabbitmq/advanced.config:ro
 
 volumes:
   data:
