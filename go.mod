@@ -1,6 +1,6 @@
 module github.com/rabbitladder/ladder
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/rabbitmq/amqp091-go v1.17.0

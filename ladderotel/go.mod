@@ -1,6 +1,6 @@
 module github.com/rabbitladder/ladder/ladderotel
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/rabbitladder/ladder v0.0.0

@@ -1,6 +1,6 @@
 module github.com/rabbitladder/ladder/ladderui
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/chromedp/cdproto v0.161.4

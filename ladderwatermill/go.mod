@@ -1,6 +1,6 @@
 module github.com/rabbitladder/ladder/ladderwatermill
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.2

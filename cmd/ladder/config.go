@@ -224,7 +224,7 @@ func findSyntaxError(text string) (offset int, cause string) {
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 		offset = min(max(int(syntax.Offset)-1, 0), len(text))
 	}
-	// Go 1.26 points at the first byte of a wrong character, and Go 1.27 at the last.
+	// The error points at the last byte of a wrong character.
 	for offset > 0 && offset < len(text) && !utf8.RuneStart(text[offset]) {
 		offset--
 	}

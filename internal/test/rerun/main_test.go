@@ -43,7 +43,7 @@ func enterToy(t *testing.T, test, after string) {
 	t.Chdir(t.TempDir())
 	t.Setenv("GOWORK", "")
 	t.Setenv("LADDER_TESTS", "all")
-	require.NoError(t, os.WriteFile("go.mod", []byte("module github.com/rabbitladder/ladder/toy\ngo 1.26.0\n"), 0o600))
+	require.NoError(t, os.WriteFile("go.mod", []byte("module github.com/rabbitladder/ladder/toy\ngo 1.27.0\n"), 0o600))
 	require.NoError(t, os.WriteFile("toy_test.go", fmt.Appendf(nil, toy, test, after), 0o600))
 	require.NoError(t, os.WriteFile("runs", nil, 0o600))
 	require.NoError(t, exec.CommandContext(t.Context(), "go", "work", "init", ".", root).Run())

@@ -1,6 +1,6 @@
 module github.com/rabbitladder/ladder/internal/test/servers
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/moby/moby/api v1.56.1

@@ -1,6 +1,6 @@
 module github.com/rabbitladder/ladder/internal/test/docs/libraries
 
-go 1.26.0
+go 1.27.0
 
 require (
 	entgo.io/ent v0.14.6

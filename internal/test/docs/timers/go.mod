@@ -1,6 +1,6 @@
 module github.com/rabbitladder/ladder/internal/test/docs/timers
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/jackc/pgx/v5 v5.14.1
