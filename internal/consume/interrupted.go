@@ -3,7 +3,6 @@ package consume
 import (
 	"context"
 	"errors"
-	"reflect"
 )
 
 // Interrupted reports whether a handler that returned err was cut short: either the Handling
@@ -36,12 +35,8 @@ func WithSignal(ctx, signalled context.Context) context.Context {
 	return context.WithValue(ctx, signalledKey{}, signalled)
 }
 
-// wasSignalled reports whether a signal has ended running, which must have ended.
+// wasSignalled reports whether the context that was given to WithSignal has ended.
 func wasSignalled(running context.Context) bool {
-	if signalled, ok := running.Value(signalledKey{}).(context.Context); ok && signalled.Err() != nil {
-		return true
-	}
-	// In the first releases of Go 1.26, the cause that signal.NotifyContext sets does not match
-	// context.Canceled, and its type is unexported.
-	return reflect.TypeOf(context.Cause(running)).PkgPath() == "os/signal"
+	signalled, ok := running.Value(signalledKey{}).(context.Context)
+	return ok && signalled.Err() != nil
 }
