@@ -3,7 +3,7 @@ module github.com/rabbitladder/ladder/ladderwatermill
 go 1.27.0
 
 require (
-	github.com/ThreeDotsLabs/watermill v1.5.2
+	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/rabbitladder/ladder v0.0.0
 	github.com/rabbitmq/amqp091-go v1.17.0
 	github.com/stretchr/testify v1.12.1

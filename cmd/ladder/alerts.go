@@ -1,15 +1,13 @@
 package main
 
 import (
-	"bufio"
-	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
 	"strings"
 	"time"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
@@ -58,11 +56,12 @@ func (c *alertsCommand) Run(flags *ladderFlags, stdio streams) error {
 	if flags.wantsJSON() {
 		return writeJSON(stdio.out, rules.buildFile())
 	}
-	out := bufio.NewWriter(stdio.out) // keeps the error of a write, which the encoder turns into text
-	e := yaml.NewEncoder(out)
-	e.SetIndent(2)
-	err = cmp.Or(e.Encode(rules.buildFile()), e.Close())
-	return cmp.Or(out.Flush(), err)
+	text, err := yaml.Dump(rules.buildFile(), yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1))
+	if err != nil {
+		return err
+	}
+	_, err = stdio.out.Write(text)
+	return err
 }
 
 // A ruleFile is the content of a Prometheus rule file.

@@ -3,7 +3,7 @@ module github.com/rabbitladder/ladder/examples/watermill
 go 1.27.0
 
 require (
-	github.com/ThreeDotsLabs/watermill v1.5.2
+	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/rabbitladder/ladder v0.0.0
 	github.com/rabbitladder/ladder/ladderwatermill v0.0.0
 )
