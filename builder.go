@@ -172,13 +172,14 @@ func storedOrigin(headers amqp.Table) wire.Origin {
 // newOutgoing returns a message without content, which the caller must pass to fill or refill.
 func (p *builder) newOutgoing(from source, to target, calledAt time.Time) *outgoing {
 	out := &outgoing{
-		Message:  confirm.Message{Destination: to.name, Setup: p.setup},
-		ladder:   p.ladder,
-		prober:   p.prober,
-		source:   from,
-		target:   to,
-		original: originalProperties{permissions: &p.permissions},
-		calledAt: calledAt,
+		Destination: to.name,
+		Setup:       p.setup,
+		ladder:      p.ladder,
+		prober:      p.prober,
+		source:      from,
+		target:      to,
+		original:    originalProperties{permissions: &p.permissions},
+		calledAt:    calledAt,
 	}
 	out.Path = out
 	return out

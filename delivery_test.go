@@ -16,7 +16,7 @@ import (
 func TestDeliveryPublishing(t *testing.T) {
 	t.Parallel()
 	nested, sent := amqp.Table{"name": "acme"}, time.Unix(1e9, 0)
-	d := &ladder.Delivery{Delivery: amqp.Delivery{
+	d := &ladder.Delivery{
 		Headers: amqp.Table{
 			"tenants": []any{nested}, "CC": []any{"a"}, "BCC": []any{"b"}, "x-death": []any{},
 			ladder.HeaderAttempt: 2, ladder.HeaderFailureReason: "busy", ladder.HeaderNotBefore: 1,
@@ -24,7 +24,7 @@ func TestDeliveryPublishing(t *testing.T) {
 		ContentType: "text/plain", ContentEncoding: "gzip", CorrelationId: "7", ReplyTo: "answers", MessageId: "42",
 		Timestamp: sent, Type: "order", AppId: "shop", Body: []byte("body"),
 		UserId: "alice", Expiration: "1000", Priority: 5,
-	}}
+	}
 	msg := d.Publishing()
 	assert.Len(t, d.Headers, 7)
 	clear(nested)
@@ -36,7 +36,7 @@ func TestDeliveryPublishing(t *testing.T) {
 		Timestamp: sent, Type: "order", AppId: "shop", Body: []byte("body"), DeliveryMode: amqp.Persistent,
 	}, msg)
 
-	bare := &ladder.Delivery{Delivery: amqp.Delivery{MessageId: "ladder-no-id.X"}}
+	bare := &ladder.Delivery{MessageId: "ladder-no-id.X"}
 	assert.Empty(t, bare.Publishing().MessageId, "a consumer made it up")
 	assert.NotNil(t, bare.Publishing().Headers)
 }
@@ -64,21 +64,21 @@ func TestParseDelivery(t *testing.T) {
 				Exchange: l.DeliveryExchange(), RoutingKey: "0.0.0.mail.due",
 				Headers: amqp.Table{ladder.HeaderNotBefore: due.UnixMilli(), "x-death": []any{}, "own": 1},
 			},
-			ladder.Delivery{Destination: "mail.due", NotBefore: due, Attempt: 1, Delivery: amqp.Delivery{Headers: amqp.Table{ladder.HeaderNotBefore: due.UnixMilli(), "own": 1}}},
+			ladder.Delivery{Destination: "mail.due", NotBefore: due, Attempt: 1, Headers: amqp.Table{ladder.HeaderNotBefore: due.UnixMilli(), "own": 1}},
 		},
 		"for another attempt": {
 			amqp.Delivery{Exchange: l.Level(0), RoutingKey: "0.1.0." + l.RetryDestination("mailer"), Headers: consumers},
-			ladder.Delivery{Destination: "mail.due", Attempt: 4, Failure: failure, Delivery: amqp.Delivery{Headers: consumers}},
+			ladder.Delivery{Destination: "mail.due", Attempt: 4, Failure: failure, Headers: consumers},
 		},
 		"in the failed queue": {
 			amqp.Delivery{RoutingKey: "mailer.failed", Headers: consumers},
-			ladder.Delivery{Destination: "mail.due", Attempt: 4, Failure: failure, Delivery: amqp.Delivery{Headers: consumers}},
+			ladder.Delivery{Destination: "mail.due", Attempt: 4, Failure: failure, Headers: consumers},
 		},
 		"in the failed queue, by a delivery limit": {
 			amqp.Delivery{RoutingKey: "mailer.failed", Headers: with(consumers, "x-death", []any{
 				amqp.Table{"exchange": l.DeliveryExchange(), "routing-keys": []any{"0.0.0." + l.RetryDestination("mailer")}, "queue": "mailer"},
 			})},
-			ladder.Delivery{Destination: "mail.due", Attempt: 4, Failure: failure, Delivery: amqp.Delivery{Headers: consumers}},
+			ladder.Delivery{Destination: "mail.due", Attempt: 4, Failure: failure, Headers: consumers},
 		},
 		"with a consumer's headers, forged by its publisher": {
 			amqp.Delivery{Exchange: l.DeliveryExchange(), RoutingKey: "0.0.0.mail", Headers: consumers},
@@ -110,13 +110,13 @@ func TestParseDelivery(t *testing.T) {
 				amqp.Table{"exchange": l.DeliveryExchange(), "routing-keys": []any{"0.1.0.mail.due"}, "queue": "mailer"},
 				"not of the broker",
 			}}},
-			ladder.Delivery{Destination: "mail.due", Attempt: 1, Delivery: amqp.Delivery{Headers: amqp.Table{}}},
+			ladder.Delivery{Destination: "mail.due", Attempt: 1, Headers: amqp.Table{}},
 		},
 		"dead-lettered, and never in a ladder": {
 			amqp.Delivery{RoutingKey: "orders.failed", Headers: amqp.Table{"x-death": []any{
 				amqp.Table{"exchange": "orders", "routing-keys": []any{"0.1.0.mail.due"}, "queue": "orders"},
 			}}},
-			ladder.Delivery{Destination: "orders.failed", Attempt: 1, Delivery: amqp.Delivery{Headers: amqp.Table{}}},
+			ladder.Delivery{Destination: "orders.failed", Attempt: 1, Headers: amqp.Table{}},
 		},
 		"from elsewhere, with a key like the ladder's": {
 			amqp.Delivery{Exchange: "orders", RoutingKey: "1.0.0.mail"},
@@ -128,7 +128,7 @@ func TestParseDelivery(t *testing.T) {
 		},
 		"with headers of other types": {
 			amqp.Delivery{RoutingKey: "q", Headers: amqp.Table{ladder.HeaderNotBefore: "soon", ladder.HeaderAttempt: int32(2)}},
-			ladder.Delivery{Destination: "q", Attempt: 2, Delivery: amqp.Delivery{Headers: amqp.Table{ladder.HeaderNotBefore: "soon", ladder.HeaderAttempt: int32(2)}}},
+			ladder.Delivery{Destination: "q", Attempt: 2, Headers: amqp.Table{ladder.HeaderNotBefore: "soon", ladder.HeaderAttempt: int32(2)}},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -9,8 +9,6 @@ import (
 	"net/http"
 	"time"
 
-	amqp "github.com/rabbitmq/amqp091-go"
-
 	"github.com/rabbitladder/ladder"
 )
 
@@ -115,7 +113,7 @@ func ExamplePermanent() {
 		}
 		return nil
 	}
-	fmt.Println(handler(context.Background(), &ladder.Delivery{Delivery: amqp.Delivery{Body: []byte(`{"Number": 42`)}}))
+	fmt.Println(handler(context.Background(), &ladder.Delivery{Body: []byte(`{"Number": 42`)}))
 	// Output:
 	// order: unexpected end of JSON input
 }

@@ -106,7 +106,7 @@ func ExampleDecode() {
 	})
 
 	for _, body := range []string{"<invoice><number>17</number></invoice>", "<invoice>"} {
-		fmt.Println(handler(context.Background(), &ladder.Delivery{Delivery: amqp.Delivery{Body: []byte(body)}}))
+		fmt.Println(handler(context.Background(), &ladder.Delivery{Body: []byte(body)}))
 	}
 	// Output:
 	// invoice 17
@@ -138,7 +138,7 @@ func TestJSONWithAByteOrderMark(t *testing.T) {
 		return nil
 	})
 	decode := func(body string) error {
-		return handle(t.Context(), &ladder.Delivery{Delivery: amqp.Delivery{Body: []byte(body)}})
+		return handle(t.Context(), &ladder.Delivery{Body: []byte(body)})
 	}
 	require.NoError(t, decode("\ufeff"+`{"number": 7}`))
 	assert.Equal(t, order{Number: 7}, got)

@@ -131,7 +131,7 @@ func TestBCCKeysMatchNoBinding(t *testing.T) {
 			words[i] = []string{"0", "1", "order", "order", "", "*"}[r.IntN(6)]
 		}
 		key, way := strings.Join(words, "."), append([]string{l.delivery}, l.levels[:r.IntN(len(l.levels)+1)]...)
-		out := &outgoing{ladder: l, original: originalProperties{keys: []string{key}}, Message: confirm.Message{Exchange: way[len(way)-1]}}
+		out := &outgoing{ladder: l, original: originalProperties{keys: []string{key}}, Exchange: way[len(way)-1]}
 		if len(out.bccKeys()) == 0 {
 			continue
 		}

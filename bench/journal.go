@@ -118,7 +118,7 @@ func writeNotes(ctx context.Context, l *ladder.Ladder, connection *ladder.Connec
 	for from := 0; from < notes && err == nil; from += perWriter {
 		var dropped error
 		w := journal.NewWriter(journal.WriterConfig{ //nolint:contextcheck // it has its own goroutine
-			Transport: &journal.Sender{Stream: journal.Stream{Name: l.JournalStream(), Session: session, Logger: connection.Logger}},
+			Transport: &journal.Sender{Name: l.JournalStream(), Session: session, Logger: connection.Logger},
 			Program:   "bench", CloseTimeout: time.Minute, OnHealthChange: func(error) {},
 			OnDrop: func(n int, cause error) { dropped = fmt.Errorf("%d notes were dropped: %w", n, cause) },
 		})

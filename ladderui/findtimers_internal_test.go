@@ -41,7 +41,7 @@ func TestTheTimeForTheDatabaseBeginsAfterAuthorize(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			timers, err := timer.New(timer.Config{})
 			require.NoError(t, err)
-			h := &handler{Config: Config{Timers: timers, Database: silentDB{}}}
+			h := &handler{Timers: timers, Database: silentDB{}}
 			var lastAnswer time.Time
 			permit := func(overview.Place) error {
 				time.Sleep(2 * findTimeout)

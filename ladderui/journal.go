@@ -242,7 +242,7 @@ func (h *handler) showRetrying(r *request) (any, error) {
 		return nil, err
 	}
 	page := retryingPage{
-		noteList:    noteList{Search: s},
+		Search:      s,
 		Journal:     j,
 		HoldBacks:   j.Holds(ops.Query{Queue: s.Queue}),
 		StopCommand: h.stopCommand(),
@@ -340,10 +340,10 @@ func (h *handler) showHistory(r *request) (any, error) {
 		return nil, nil //nolint:nilnil // the page is already written
 	}
 	page := historyPage{
-		noteList: noteList{Search: s},
-		Journal:  j,
-		Tabs:     s.Period.tabs("history", s.urlParams()...),
-		Actions:  j.Actions(s.query()),
+		Search:  s,
+		Journal: j,
+		Tabs:    s.Period.tabs("history", s.urlParams()...),
+		Actions: j.Actions(s.query()),
 	}
 	slices.Reverse(page.Actions)
 	page.TotalActions = len(page.Actions)

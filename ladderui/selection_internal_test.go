@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -21,8 +20,8 @@ func TestDeadLettersAreShownAsTheyAreSelected(t *testing.T) {
 	died := time.Unix(1_800_000_000, 0)
 	match := func(reason string) (message, bool) {
 		return selection{filter: ops.Filter{Since: died, Except: "rejected"}}.matchFailed(&ladder.Delivery{
-			Delivery: amqp.Delivery{Timestamp: died.Add(-time.Hour)},
-			Deaths:   []ladder.Death{{Queue: "mailer", Reason: reason, Count: 1, Time: died}},
+			Timestamp: died.Add(-time.Hour),
+			Deaths:    []ladder.Death{{Queue: "mailer", Reason: reason, Count: 1, Time: died}},
 		})
 	}
 	expired, selected := match("expired")

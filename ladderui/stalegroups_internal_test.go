@@ -25,7 +25,7 @@ func TestRenewalsKeepTheGroupsOfAQueueThatGrowsTooLarge(t *testing.T) {
 	t.Parallel()
 	var h handler
 	h.groupCache.set("mailer.failed", cachedGroups{
-		GroupScan: overview.GroupScan{Groups: []overview.Group{{Label: "disk full", Messages: 3}}, Length: 3},
+		Groups: []overview.Group{{Label: "disk full", Messages: 3}}, Length: 3,
 		scannedAt: time.Now(),
 		version:   queueVersion{length: 3},
 	})

@@ -106,7 +106,7 @@ func TestDeduplicate(t *testing.T) {
 }
 
 func dedupDelivery(id string) *ladder.Delivery {
-	return &ladder.Delivery{Delivery: amqp.Delivery{MessageId: id}, Queue: "q", Attempt: 2}
+	return &ladder.Delivery{MessageId: id, Queue: "q", Attempt: 2}
 }
 
 // TestDeduplicateHeldComesAgain shows that a message claimed by another handler is retried after
@@ -156,7 +156,7 @@ func TestDeduplicateWithAPanickingClaimer(t *testing.T) {
 	t.Parallel()
 	for _, result := range []error{nil, ladder.Permanent(errTest)} {
 		handler := middleware.Deduplicate(panickingClaimer{new(laddertest.Claimer)}, nil)(func(context.Context, *ladder.Delivery) error { return result })
-		require.ErrorIs(t, handler(t.Context(), &ladder.Delivery{Queue: "work", Delivery: amqp.Delivery{MessageId: "1"}}), result)
+		require.ErrorIs(t, handler(t.Context(), &ladder.Delivery{Queue: "work", MessageId: "1"}), result)
 	}
 }
 

@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	amqp "github.com/rabbitmq/amqp091-go"
-
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/laddertest"
 	"github.com/rabbitladder/ladder/middleware"
@@ -20,7 +18,7 @@ func ExampleDeduplicate() {
 		return nil
 	})
 	for _, id := range []string{"order.paid:17", "order.cancelled:17", "order.paid:17"} {
-		message := &ladder.Delivery{Delivery: amqp.Delivery{MessageId: id}, Queue: "mailer"}
+		message := &ladder.Delivery{MessageId: id, Queue: "mailer"}
 		if err := handler(context.Background(), message); err != nil {
 			panic(err)
 		}

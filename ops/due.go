@@ -42,17 +42,15 @@ func (r *rescheduler) parse(raw *amqp.Delivery, level int) (*waitingMessage, err
 	d := l.ParseDelivery(*raw)
 	earlierMark, _ := raw.Headers[wire.HeaderPass].(string)
 	return &waitingMessage{
-		Republished: wire.Republished{
-			Delivery:     &d.Delivery,
-			Target:       wire.ThroughLadder,
-			Destination:  destination,
-			ZeroPriority: session.HasZeroPriority(raw),
-		},
-		parsed:      d,
-		level:       level,
-		units:       units,
-		expiration:  raw.Expiration,
-		earlierMark: earlierMark,
+		Delivery:     &d.Delivery,
+		Target:       wire.ThroughLadder,
+		Destination:  destination,
+		ZeroPriority: session.HasZeroPriority(raw),
+		parsed:       d,
+		level:        level,
+		units:        units,
+		expiration:   raw.Expiration,
+		earlierMark:  earlierMark,
 	}, nil
 }
 

@@ -19,13 +19,11 @@ import (
 func failedOrder() *ladder.Delivery {
 	return &ladder.Delivery{
 		Destination: "email.delivery", Failure: &ladder.Failure{Reason: "No such mailbox"},
-		Delivery: amqp.Delivery{
-			MessageId: "first", CorrelationId: "second",
-			Body: []byte(`{"customer":17,"name": "M\u00fcller","path":"a\/b","mood":"\ud83d\ude00","town":"ΟΔΟΣ"} C:\new`),
-			Headers: amqp.Table{
-				"Tenant": "acme", "raw": []byte("bytes"), "outer": amqp.Table{"ids": []any{int32(4711), 25000000.0}},
-				ladder.HeaderFailureLast: int64(1999), ladder.HeaderFailureReason: "No such mailbox",
-			},
+		MessageId: "first", CorrelationId: "second",
+		Body: []byte(`{"customer":17,"name": "M\u00fcller","path":"a\/b","mood":"\ud83d\ude00","town":"ΟΔΟΣ"} C:\new`),
+		Headers: amqp.Table{
+			"Tenant": "acme", "raw": []byte("bytes"), "outer": amqp.Table{"ids": []any{int32(4711), 25000000.0}},
+			ladder.HeaderFailureLast: int64(1999), ladder.HeaderFailureReason: "No such mailbox",
 		},
 	}
 }
@@ -58,7 +56,7 @@ func TestFilterFindsEveryPartOfABody(t *testing.T) {
 	part := rapid.StringOf(rapid.RuneFrom([]rune("aAüÜσΣ😀 \n:,{]\"\\ud830/")))
 	rapid.Check(t, func(t *rapid.T) {
 		text := part.Draw(t, "text")
-		d := &ladder.Delivery{Delivery: amqp.Delivery{Body: []byte(part.Draw(t, "before") + text + part.Draw(t, "after"))}}
+		d := &ladder.Delivery{Body: []byte(part.Draw(t, "before") + text + part.Draw(t, "after"))}
 		require.Equal(t, text == "" || strings.TrimSpace(text) != "", ops.Filter{Text: strings.ToUpper(text)}.Failed(d))
 	})
 }
@@ -68,8 +66,8 @@ func TestFilterPeriod(t *testing.T) {
 	since := time.Date(2026, 12, 24, 9, 0, 0, 0, time.UTC)
 	f := ops.Filter{Since: since, Until: since.Add(time.Hour)}
 	for at, want := range map[time.Time]bool{since.Add(-1): false, since: true, f.Until.Add(-1): true, f.Until: false} {
-		assert.Equal(t, want, f.Failed(&ladder.Delivery{Delivery: amqp.Delivery{Timestamp: since}, Failure: &ladder.Failure{Last: at}}), at)
-		assert.Equal(t, want, f.Failed(&ladder.Delivery{Delivery: amqp.Delivery{Timestamp: at}, Failure: &ladder.Failure{}}), at)
+		assert.Equal(t, want, f.Failed(&ladder.Delivery{Timestamp: since, Failure: &ladder.Failure{Last: at}}), at)
+		assert.Equal(t, want, f.Failed(&ladder.Delivery{Timestamp: at, Failure: &ladder.Failure{}}), at)
 		assert.Equal(t, want, f.Parked(ops.Parked{NotBefore: at}), at)
 	}
 	assert.False(t, ops.Filter{Until: since}.Failed(&ladder.Delivery{}))
@@ -142,7 +140,7 @@ func TestFilterUsesTheLastFailure(t *testing.T) {
 		"dead-lettered, and moved on":   {failure: failure, deaths: append(death("mailer.failed", 2), death("mailer", 1)...), at: died, rejected: true},
 		"moved on by the failed queue":  {failure: failure, deaths: death("mailer.failed", 1), at: handled},
 	} {
-		d := &ladder.Delivery{Failure: c.failure, Deaths: c.deaths, Delivery: amqp.Delivery{Timestamp: published, Headers: amqp.Table{}}}
+		d := &ladder.Delivery{Failure: c.failure, Deaths: c.deaths, Timestamp: published, Headers: amqp.Table{}}
 		for _, seen := range c.handlerSaw {
 			(&wire.Origin{Deaths: []wire.Death{wire.Death(seen)}}).AddTo(d.Headers)
 		}

@@ -98,13 +98,14 @@ func (r stoppedReplay) prepare(raw amqp.Delivery) (*replayMessage, error) {
 		d.Headers[ladder.HeaderDestination] = d.Destination
 	}
 	note, due := r.from.newStoppedNote(&shown)
-	m := &replayMessage{note: &note, Republished: wire.Republished{
+	m := &replayMessage{
+		note:        &note,
 		Delivery:    &d.Delivery,
 		Destination: destination,
 		NotBefore:   d.NotBefore,
 		Margin:      r.clockMargin,
 		KeepUserID:  !r.config.DropUserIDs,
-	}}
+	}
 	if r.config.Now && time.Until(d.NotBefore) > 0 {
 		m.NotBefore = time.Time{}
 	} else if r.config.To == "" {
@@ -150,12 +151,12 @@ func (o *Operator) moveStopped(ctx context.Context, to *Operator) (Result, error
 		p.failFast = true
 		return p.replayQueue(ctx, o.client.Ladder.StoppedQueue(), func(raw amqp.Delivery) (*replayMessage, error) {
 			address, d := o.parseStopped(raw)
-			return &replayMessage{Republished: wire.Republished{
+			return &replayMessage{
 				Delivery:    &d.Delivery,
 				Target:      wire.ToStopped,
 				Destination: address,
 				NotBefore:   d.NotBefore,
-			}}, nil
+			}, nil
 		})
 	})
 }

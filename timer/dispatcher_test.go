@@ -103,7 +103,7 @@ func TestANackKeepsADestinationCongested(t *testing.T) {
 		t.Helper()
 		for destination, err := range map[string]error{"full": ladder.ErrNacked, "healthy": nil} {
 			d.addInFlight(destination, maxInFlight/2)
-			c := claimedTimer{Message: ladder.Message{Destination: destination}}
+			c := claimedTimer{Destination: destination}
 			d.report(newGroupOutcome([]claimedTimer{c}, []error{err}))
 		}
 		require.Equal(t, []string{"full"}, d.congestedDestinations())

@@ -100,7 +100,7 @@ func TestTTLPolicyIsLoggedAndShown(t *testing.T) {
 
 func TestRemedyOfABacklogAllowsForFailingHandlers(t *testing.T) {
 	t.Parallel()
-	q := overview.Queue{ConsumerQueue: ops.ConsumerQueue{Queue: "mailer", Ready: new(int64(90)), Consumers: new(int64(1))}}
+	q := overview.Queue{Queue: "mailer", Ready: new(int64(90)), Consumers: new(int64(1))}
 	assert.Contains(t, describeTrouble(q, true, time.Now()).Remedy, "add consumers")
 	assert.Contains(t, describeTrouble(q, false, time.Now()).Remedy, "may be failing")
 	q.Retrying = 1

@@ -49,13 +49,11 @@ func newPluginHost(t *testing.T, exchange string) *pluginHost {
 	_, address := at(t)
 	brokertest.UseLevels(t, address)
 	h := &pluginHost{
-		eventsHost: eventsHost{
-			t:      t,
-			broker: brokertest.For(t).Broker,
-			ch:     channel(t, address),
-			vhost:  fixture.VHostOf(t, address),
-			url:    address,
-		},
+		t:        t,
+		broker:   brokertest.For(t).Broker,
+		ch:       channel(t, address),
+		vhost:    fixture.VHostOf(t, address),
+		url:      address,
 		ladder:   fixture.MustLadder(t, ladder.Config{Levels: 2, Unit: 100 * time.Millisecond}),
 		exchange: exchange,
 	}

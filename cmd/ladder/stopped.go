@@ -36,7 +36,7 @@ func (c *stoppedListCommand) Run(ctx context.Context, flags *ladderFlags, parsed
 		emptyText = "No stopped message matches."
 	}
 	err = queueList[ops.Delayed]{
-		listFlags:  listFlags{mostFlag: c.mostFlag},
+		mostFlag:   c.mostFlag,
 		isFiltered: c.isSet(),
 		matches:    func(_ filter, m ops.Delayed) bool { return selection.matches(m) },
 		scan: func(o *ops.Operator, f func(ops.Delayed) bool, options ...ops.ScanOption) (ops.Scan, error) {

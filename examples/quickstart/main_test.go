@@ -78,7 +78,7 @@ func TestRowOfAnArrival(t *testing.T) {
 	sent := time.Now()
 	newTable(&out, mustLadder(t)).arrived(&message{
 		id: "07", delay: 4200 * time.Millisecond, sent: sent, arrivals: 1,
-		arrival: arrival{at: sent.Add(4215 * time.Millisecond), units: 42, lateness: 15 * time.Millisecond},
+		at: sent.Add(4215 * time.Millisecond), units: 42, lateness: 15 * time.Millisecond,
 	})
 	assert.Regexp(t, `^ 07 +4.200 s +4.215 s +15.0 ms +0.0 ms +3\n$`, out.String())
 }
@@ -148,8 +148,8 @@ func TestSummaryOfFaults(t *testing.T) {
 	l := mustLadder(t)
 	var out bytes.Buffer
 	messages := []*message{
-		{id: "01", arrivals: 1, arrival: arrival{lateness: time.Millisecond}},
-		{id: "02", arrivals: 2, arrival: arrival{lateness: -time.Millisecond}},
+		{id: "01", arrivals: 1, lateness: time.Millisecond},
+		{id: "02", arrivals: 2, lateness: -time.Millisecond},
 		{id: "03"},
 	}
 	err := newTable(&out, l).summary(messages, 1, objects{queues: 1, counted: true}, objects{queues: 2, counted: true})

@@ -271,7 +271,7 @@ func TestEventsFailAfterADay(t *testing.T) {
 
 func TestACustomerCanBeANumber(t *testing.T) {
 	for _, customer := range []any{"7", int8(7), int16(7), int32(7), int64(7)} {
-		assert.Equal(t, "7", customerOf(&ladder.Delivery{Delivery: amqp.Delivery{Headers: amqp.Table{customerHeader: customer}}}))
+		assert.Equal(t, "7", customerOf(&ladder.Delivery{Headers: amqp.Table{customerHeader: customer}}))
 	}
 }
 
@@ -311,7 +311,7 @@ func TestEndlessResponse(t *testing.T) {
 
 func sendTo(ctx context.Context, url string, transport http.RoundTripper) error {
 	s := sender{func(context.Context, string) (string, error) { return url, nil }, newClient(transport)}
-	return s.send(ctx, &ladder.Delivery{Delivery: amqp.Delivery{MessageId: "1", Headers: amqp.Table{customerHeader: "shop"}}})
+	return s.send(ctx, &ladder.Delivery{MessageId: "1", Headers: amqp.Table{customerHeader: "shop"}})
 }
 
 func TestErrorsKeepTheURLSecret(t *testing.T) {

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -50,7 +49,7 @@ func TestAnOddTimeLeavesTheOthersOfItsGroup(t *testing.T) {
 		for _, at := range []time.Time{usual, odd} {
 			all.Add(FailedMessage(&ladder.Delivery{Failure: &ladder.Failure{First: at, Last: at}}))
 			all.Add(FailedMessage(&ladder.Delivery{Deaths: []ladder.Death{{Time: at}}}))
-			all.Add(FailedMessage(&ladder.Delivery{Delivery: amqp.Delivery{Timestamp: at}}))
+			all.Add(FailedMessage(&ladder.Delivery{Timestamp: at}))
 		}
 		groups := all.Sorted()
 		require.Len(t, groups, 1)

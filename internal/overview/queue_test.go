@@ -16,7 +16,7 @@ var noon = time.Date(2026, 12, 24, 12, 0, 0, 0, time.UTC)
 func TestWhenABacklogIsGone(t *testing.T) {
 	t.Parallel()
 	queue := func(ready int64, growth float64) Queue {
-		return Queue{ConsumerQueue: ops.ConsumerQueue{Ready: &ready}, Stats: &ops.Backlog{Growth: growth}, now: noon}
+		return Queue{Ready: &ready, Stats: &ops.Backlog{Growth: growth}, now: noon}
 	}
 	assert.Equal(t, noon.Add(9*time.Minute), queue(2160, -4).DrainedAt())
 	paused := queue(2160, -4)
@@ -31,7 +31,7 @@ func TestWhenABacklogIsGone(t *testing.T) {
 func TestTrouble(t *testing.T) {
 	t.Parallel()
 	queue := func(ready, unacked, consumers int64, out, growth float64, lengths ...int64) Queue {
-		q := Queue{ConsumerQueue: ops.ConsumerQueue{Ready: &ready, Unacknowledged: &unacked, Consumers: &consumers}, now: noon}
+		q := Queue{Ready: &ready, Unacknowledged: &unacked, Consumers: &consumers, now: noon}
 		if lengths != nil {
 			q.Stats = &ops.Backlog{Out: out, Growth: growth, Lengths: lengths, From: noon, Step: time.Minute}
 		}

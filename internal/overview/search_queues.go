@@ -122,7 +122,10 @@ func listNames(names []string) string {
 func (s Search) planScans(report *ops.Report, stopped *ops.FailedQueue) (scans []*queueScan) {
 	add := func(kind PlaceKind, q ops.FailedQueue, commands []string) {
 		scans = append(scans, &queueScan{
-			Place:       Place{Kind: kind, Name: q.Queue, Commands: commands, Limited: q.Limited},
+			Kind:        kind,
+			Name:        q.Queue,
+			Commands:    commands,
+			Limited:     q.Limited,
 			filter:      ops.Filter{Text: s.Text},
 			expected:    q.Ready + q.Unacknowledged,
 			mustNotCut:  q.Limited && !version.Before(report.Broker.Version, 4, 3, 0),

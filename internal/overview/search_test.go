@@ -99,7 +99,7 @@ func TestEqualGapsAreJoined(t *testing.T) {
 
 func TestTheSummaryOfAQueueNamesItsLargestGroup(t *testing.T) {
 	t.Parallel()
-	q := queueScan{Place: Place{Kind: FailedMessages, Name: "mailer.failed"}, groups: GroupSet{}}
+	q := queueScan{Kind: FailedMessages, Name: "mailer.failed", groups: GroupSet{}}
 	for _, reason := range []string{"timeout", "no such mailbox", "no such mailbox", "refused"} {
 		q.count(true, nil)
 		q.groups.Add(FailedMessage(&ladder.Delivery{Failure: &ladder.Failure{Reason: reason}}))
@@ -202,7 +202,7 @@ func TestAScanThatPanicsIsAGapAndFreesItsSlot(t *testing.T) {
 	s.LockQueue = func(context.Context, string) (func(), error) { panic("a bug") }
 	var scans []*queueScan
 	for range 2 * concurrentScans {
-		scans = append(scans, &queueScan{Place: Place{Name: "mailer.failed", Matches: 1}})
+		scans = append(scans, &queueScan{Name: "mailer.failed", Matches: 1})
 	}
 	var progress searchProgress
 	s.runScans(t.Context(), scans, &progress)

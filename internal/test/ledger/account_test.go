@@ -96,7 +96,7 @@ func (a *account) record(id string) *record {
 		return m
 	}
 	a.violate(changed, id, "no message was published with this MessageId")
-	return &record{message: message{id: id}}
+	return &record{id: id}
 }
 
 func (a *account) note(id, format string, args ...any) {

@@ -86,7 +86,7 @@ func (r *run) send(ctx context.Context, p *ladder.Publisher, to string, delay ti
 	r.account.update(func(a *account) {
 		for i := range count {
 			id, now := fmt.Sprintf("b%04d", len(a.watched)), time.Now()
-			records[i] = &record{message: message{id: id}, watched: true, published: now, due: now.Add(delay)}
+			records[i] = &record{id: id, watched: true, published: now, due: now.Add(delay)}
 			a.records[id], a.watched = records[i], append(a.watched, records[i])
 			a.note(id, "is published: destination %s, delay %v", to, delay)
 			batch[i] = ladder.Message{Destination: to, Delay: delay, Publishing: amqp.Publishing{MessageId: id}}

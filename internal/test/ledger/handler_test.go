@@ -48,7 +48,7 @@ func keyOf(d *ladder.Delivery) string {
 
 // handle is the handler of the work queue.
 func (r *run) handle(ctx context.Context, by *replica, d *ladder.Delivery) error {
-	c := &call{span: span{from: time.Now()}, replica: by.name, key: keyOf(d), attempt: d.Attempt}
+	c := &call{from: time.Now(), replica: by.name, key: keyOf(d), attempt: d.Attempt}
 	var m *record
 	r.account.update(func(a *account) {
 		m = a.record(d.MessageId)

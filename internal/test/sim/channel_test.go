@@ -262,7 +262,7 @@ func (ch *channel) beginPublish(d *protocol.Decoder) {
 	if exchange == defaultExchange || ch.requireExchange(exchange) {
 		ch.published++
 		ch.incoming = publish{
-			message: message{exchange: exchange, key: key},
+			exchange: exchange, key: key,
 			channel: ch, number: ch.published, mandatory: options.Has(protocol.PublishMandatory),
 		}
 	}

@@ -14,12 +14,12 @@ import (
 
 func TestOfFailedKeepsTheStoredProperties(t *testing.T) {
 	t.Parallel()
-	d := &ladder.Delivery{Delivery: amqp.Delivery{
+	d := &ladder.Delivery{
 		MessageId: "order-17",
 		UserId:    "alice",
 		Priority:  3,
 		Headers:   amqp.Table{"tenant": "north", ladder.HeaderFailureReason: "broken"},
-	}}
+	}
 	m := fields.OfFailed(d)
 	assert.Equal(t, amqp.Table{"message_id": "order-17", "user_id": "alice", "priority": uint8(3)}, fields.Properties(m))
 	assert.Equal(t, amqp.Table{"tenant": "north"}, m.Headers)

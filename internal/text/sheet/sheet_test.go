@@ -78,10 +78,10 @@ func TestFailed(t *testing.T) {
 	var out bytes.Buffer
 	w := sheet.Failed(&out, berlin)
 	require.NoError(t, w.Write(&ladder.Delivery{
-		Delivery:    amqp.Delivery{MessageId: "a", Body: []byte("Grüße"), Headers: amqp.Table{"<n>": math.NaN(), ladder.HeaderAttempt: 3}},
+		MessageId: "a", Body: []byte("Grüße"), Headers: amqp.Table{"<n>": math.NaN(), ladder.HeaderAttempt: 3},
 		Destination: "mail", Attempt: 3, Failure: &ladder.Failure{Queue: "mailer", Reason: "down", First: first, Last: first.Add(time.Hour), Key: "shop-7", HasKey: true},
 	}))
-	require.NoError(t, w.Write(&ladder.Delivery{Delivery: amqp.Delivery{MessageId: "b", Body: []byte{0x80}}, Attempt: 1}))
+	require.NoError(t, w.Write(&ladder.Delivery{MessageId: "b", Body: []byte{0x80}, Attempt: 1}))
 	require.NoError(t, w.Close())
 	assert.Equal(t, []string{
 		"\ufeffmessage_id,correlation_id,destination,queue,attempts,first_failure,first_failure_zone,last_failure,last_failure_zone," +

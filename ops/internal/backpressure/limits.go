@@ -43,7 +43,8 @@ func limitsOf(kind, brokerVersion string, setting func(key string) (int64, bool)
 		return unlimited
 	}
 	l := limits{
-		amount:        amount{messages: limit("max-length"), bytes: limit("max-length-bytes")},
+		messages:      limit("max-length"),
+		bytes:         limit("max-length-bytes"),
 		countsHeaders: kind == "quorum" && !version.Before(brokerVersion, 4, 0, 0),
 	}
 	if ms := limit("message-ttl"); ms < int64(unlimited/time.Millisecond) {
