@@ -107,8 +107,7 @@ func TestANackKeepsADestinationCongested(t *testing.T) {
 			d.report(newGroupOutcome([]claimedTimer{c}, []error{err}))
 		}
 		require.Equal(t, []string{"full"}, d.congestedDestinations())
-		time.Sleep(publishTimeout)
-		synctest.Wait()
+		synctest.Sleep(publishTimeout)
 		require.Empty(t, d.congestedDestinations())
 	})
 }

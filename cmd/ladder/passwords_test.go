@@ -63,8 +63,7 @@ func TestMangledURLsShowNoPassword(t *testing.T) { //nolint:paralleltest // it r
 					defer cancel()
 					var log bytes.Buffer
 					all := outputs(ctx, url, offline(&ladder.Connection{URLs: []string{"amqp://127.0.0.1:1"}, Logger: slog.New(slog.NewTextHandler(&log, nil))}))
-					time.Sleep(time.Hour) // for work in the background
-					synctest.Wait()
+					synctest.Sleep(time.Hour) // for work in the background
 					require.NotContains(t, fmt.Sprint(all, log.String()), secret, "%q", url)
 				})
 			}

@@ -44,8 +44,7 @@ func (r *recordedBatcher) finish(tags ...uint64) {
 
 // framesAfter waits, and then returns the frames since its last call.
 func (r *recordedBatcher) framesAfter(wait time.Duration) (frames []ackFrame) {
-	time.Sleep(wait)
-	synctest.Wait()
+	synctest.Sleep(wait)
 	r.settleMu.Lock()
 	defer r.settleMu.Unlock()
 	frames, r.frames = r.frames, nil

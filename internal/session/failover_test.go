@@ -28,8 +28,7 @@ func stubSession(setupTimeout time.Duration) *Session {
 // timeToLeave returns how many whole seconds pass until the session leaves its node, up to an hour.
 func timeToLeave(s *Session) (waited time.Duration) {
 	for ; waited < time.Hour && !s.config.Unresponsive.Has(s.url); waited += time.Second {
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 	}
 	return waited
 }

@@ -48,16 +48,14 @@ func whileIdle(t *testing.T, sc scenario, test func(*simulation)) {
 // loadDuring waits, and returns the broker's load in that time.
 func (s *simulation) loadDuring(d time.Duration) (l load) {
 	s.broker.update(func() { s.broker.load = load{} })
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	s.broker.update(func() { l = s.broker.load })
 	return l
 }
 
 // isBoundAfter waits, and reports whether the consumer's destination has a binding.
 func (s *simulation) isBoundAfter(d time.Duration) (bound bool) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	key, _ := s.ladder.BindingKey(workQueue)
 	s.broker.update(func() {
 		bound = slices.ContainsFunc(s.broker.exchanges[s.ladder.DeliveryExchange()].bindings, func(b binding) bool { return b.key == key })
