@@ -114,7 +114,7 @@ func TestNilClientLeavesADeadConnection(t *testing.T) {
 			require.LessOrEqual(t, time.Since(began), 30*time.Second)
 		}
 		assert.EqualValues(t, 2, b.opened.Load())
-		assert.Nil(t, transport.HTTP2, "other clients use the original")
+		assert.Equal(t, new(http.HTTP2Config), transport.HTTP2, "other clients use the original")
 	})
 }
 
