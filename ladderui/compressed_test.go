@@ -1,7 +1,6 @@
 package ladderui_test
 
 import (
-	"bytes"
 	"compress/gzip"
 	"fmt"
 	"io"
@@ -21,11 +20,8 @@ func TestCompressedBodies(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	s.store(queue, 2, func(i int, m *amqp.Publishing) {
-		var body bytes.Buffer
-		w := gzip.NewWriter(&body)
-		fmt.Fprintf(w, `{"to": "customer-%d"}`, i)
-		require.NoError(t, w.Close())
-		m.Body, m.ContentEncoding = body.Bytes(), []string{"gzip", "br"}[i]
+		m.Body = fixture.Gzip(t, fmt.Sprintf(`{"to": "customer-%d"}`, i))
+		m.ContentEncoding = []string{"gzip", "br"}[i]
 	})
 	_, text := s.ask(http.MethodGet, "messages?queue=mailer.failed&except=customer-1", nil)
 	assert.Contains(t, text, "1 message could not be searched")

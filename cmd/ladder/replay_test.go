@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 )
 
 func TestReplayFlags(t *testing.T) {
@@ -35,13 +36,9 @@ func TestCompressedBodies(t *testing.T) {
 	t.Parallel()
 	s := newFailedFixture(t, 0, nil)
 	for _, m := range [][2]string{{"41", "gzip"}, {"42", "gzip"}, {"43", "br"}} {
-		var body bytes.Buffer
-		w := gzip.NewWriter(&body)
-		_, err := io.WriteString(w, `"customer-`+m[0]+`"`)
-		require.NoError(t, err)
-		require.NoError(t, w.Close())
+		body := fixture.Gzip(t, `"customer-`+m[0]+`"`)
 		require.NoError(t, s.ch.PublishWithContext(t.Context(), "", "mailer.failed", false, false, amqp.Publishing{
-			MessageId: m[0], ContentType: "application/json", ContentEncoding: m[1], Body: body.Bytes(), Headers: amqp.Table{ladder.HeaderFailureQueue: "mailer"},
+			MessageId: m[0], ContentType: "application/json", ContentEncoding: m[1], Body: body, Headers: amqp.Table{ladder.HeaderFailureQueue: "mailer"},
 		}))
 	}
 	s.await("mailer.failed", 3)
