@@ -147,3 +147,30 @@ func TestJSONWithAByteOrderMark(t *testing.T) {
 		require.ErrorContains(t, decode(utf16), "it is UTF-16, but JSON must be UTF-8")
 	}
 }
+
+// muxWithPatterns returns a Mux with n patterns, and a message that matches one of them.
+func muxWithPatterns(n int) (ladder.Mux, *ladder.Delivery) {
+	mux := ladder.Mux{}
+	for i := range n {
+		mux[fmt.Sprintf("tenant-%d.order.*", i)] = func(context.Context, *ladder.Delivery) error { return nil }
+	}
+	return mux, &ladder.Delivery{Destination: "tenant-7.order.placed"}
+}
+
+func TestMuxMatchesPatternsWithoutAllocating(t *testing.T) { //nolint:paralleltest // AllocsPerRun counts in all goroutines
+	mux, d := muxWithPatterns(100)
+	require.NoError(t, mux.Handle(t.Context(), d))
+	assert.Zero(t, testing.AllocsPerRun(10, func() { _ = mux.Handle(t.Context(), d) }))
+}
+
+func BenchmarkMux(b *testing.B) {
+	for _, n := range []int{30, 300, 3000} {
+		b.Run(fmt.Sprint(n, " patterns"), func(b *testing.B) {
+			mux, d := muxWithPatterns(n)
+			b.ReportAllocs()
+			for b.Loop() {
+				_ = mux.Handle(b.Context(), d)
+			}
+		})
+	}
+}

@@ -20,26 +20,50 @@ func HasWildcard(key string) bool {
 // Matches reports whether a pattern matches a routing key. "*" stands for one word, and "#" for any
 // number of words. The empty routing key has no word.
 func Matches(pattern, key string) bool {
-	var words []string
-	if key != "" {
-		words = strings.Split(key, ".")
-	}
-	// matched[n] is true if the pattern so far matches the first n words.
-	matched := make([]bool, len(words)+1)
-	matched[0] = true
-	for part := range strings.SplitSeq(pattern, ".") {
+	parts := words{rest: pattern}
+	unmatched := words{rest: key, ended: key == ""}
+	// After a mismatch, the latest "#" takes one more word, and the parts after it are tried again.
+	var partsAfterHash, unmatchedAfterHash words
+	hasHash := false
+	for !unmatched.ended {
+		part, hasPart := parts.next()
 		if part == "#" {
-			for n := range words {
-				matched[n+1] = matched[n+1] || matched[n]
-			}
+			hasHash = true
+			partsAfterHash, unmatchedAfterHash = parts, unmatched
 			continue
 		}
-		for n := len(words); n > 0; n-- {
-			matched[n] = matched[n-1] && (part == "*" || part == words[n-1])
+		word, _ := unmatched.next()
+		if hasPart && (part == "*" || part == word) {
+			continue
 		}
-		matched[0] = false
+		if !hasHash {
+			return false
+		}
+		unmatchedAfterHash.next()
+		parts, unmatched = partsAfterHash, unmatchedAfterHash
 	}
-	return matched[len(words)]
+	for !parts.ended {
+		if part, _ := parts.next(); part != "#" {
+			return false
+		}
+	}
+	return true
+}
+
+// words is a position in a key. Unlike a slice, it needs no allocation, which matters because a Mux
+// tries all its patterns for each message.
+type words struct {
+	rest  string
+	ended bool
+}
+
+func (w *words) next() (word string, ok bool) {
+	if w.ended {
+		return "", false
+	}
+	word, rest, hasMore := strings.Cut(w.rest, ".")
+	*w = words{rest: rest, ended: !hasMore}
+	return word, true
 }
 
 // Compare orders patterns from most to least specific. The pattern with more literal words comes

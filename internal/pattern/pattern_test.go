@@ -2,6 +2,7 @@ package pattern_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -47,6 +48,44 @@ func TestKeysWithAStarDoNotPass(t *testing.T) {
 	for key, want := range map[string]bool{"*": false, "a.*.*.*": false, "*.a": false, "a*.**": true, "a.#": true} {
 		for _, level := range []int{-1, 0, 24} {
 			assert.Equal(t, want, pattern.BypassesLadder(key, 25, level), "%q from level %d", key, level)
+		}
+	}
+}
+
+// matchesByDefinition is the slow, obvious way to match words.
+func matchesByDefinition(parts, words []string) bool {
+	switch {
+	case len(parts) == 0:
+		return len(words) == 0
+	case parts[0] == "#" && matchesByDefinition(parts[1:], words):
+		return true
+	case len(words) == 0:
+		return false
+	case parts[0] == "#":
+		return matchesByDefinition(parts, words[1:])
+	}
+	matchesFirst := parts[0] == "*" || parts[0] == words[0]
+	return matchesFirst && matchesByDefinition(parts[1:], words[1:])
+}
+
+func TestMatchesAllShortKeysByDefinition(t *testing.T) {
+	t.Parallel()
+	words := []string{"a", "ab", "", "*", "#"}
+	all := slices.Clone(words)
+	for i := 0; strings.Count(all[i], ".") < 3; i++ {
+		for _, word := range words {
+			all = append(all, all[i]+"."+word)
+		}
+	}
+	for _, key := range all {
+		var keyWords []string
+		if key != "" {
+			keyWords = strings.Split(key, ".")
+		}
+		for _, p := range all {
+			if want := matchesByDefinition(strings.Split(p, "."), keyWords); want != pattern.Matches(p, key) {
+				t.Fatalf("pattern %q and key %q: want %v", p, key, want)
+			}
 		}
 	}
 }
