@@ -54,6 +54,12 @@ func (b *breaker) tripped() bool { return !b.trippedAt.IsZero() }
 
 func (b *breaker) probing() bool { return b.runningProbeID != 0 }
 
+// resetUntested resets the breaker without a successful probe. The next failure trips the breaker
+// again, because the outage may go on.
+func (b *breaker) resetUntested(reason string) {
+	*b = breaker{failures: tripThreshold, resetReason: reason}
+}
+
 func (b *breaker) startProbe(id uint64, now time.Time) {
 	b.firstProbeID = cmp.Or(b.firstProbeID, id)
 	b.runningProbeID = id

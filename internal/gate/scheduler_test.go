@@ -455,6 +455,44 @@ func TestIdleKeysAreForgotten(t *testing.T) {
 	assert.Empty(t, start(g, "held", 1))
 }
 
+func TestHeldBackKeysAreLimited(t *testing.T) {
+	t.Parallel()
+	g := newKeyedGate(10)
+	defer g.Stop()
+	var released []Hold
+	g.config.OnReset = func(h Hold, _ time.Duration, _ string) { released = append(released, h) }
+	holdBack := func(key string) {
+		permit := start(g, key, 1)[0]
+		permit.ReportUnavailable("1", time.Hour, errDown)
+		permit.Release()
+	}
+	holdBack("has a backlog")
+	for i := range maxHeldKeys - 1 {
+		holdBack(fmt.Sprint(i))
+	}
+	require.Empty(t, released)
+
+	s := NewScheduler[int](g, 10)
+	s.Add("has a backlog", time.Time{}, 0)
+	require.Equal(t, Defer, s.Next(time.Second).Action)
+	holdBack("new")
+	require.Len(t, released, 1)
+	assert.Equal(t, "0", released[0].Key, "it has had no message for the longest time")
+	assert.Equal(t, maxHeldKeys, released[0].Total)
+	assert.True(t, g.HoldsBack("has a backlog"))
+	assert.True(t, g.HoldsBack("new"))
+
+	permit := start(g, "0", 1)[0]
+	permit.ReportUnavailable("2", 0, errDown)
+	permit.Release()
+	assert.True(t, g.HoldsBack("0"), "one failure is enough")
+
+	for i := range 2 * maxIdleKeys {
+		holdBack(fmt.Sprint("more-", i))
+	}
+	g.update(func(time.Time) { assert.Len(t, g.keys.byName, maxHeldKeys+maxIdleKeys) })
+}
+
 func TestDrainingSchedulerDefersAllMessages(t *testing.T) {
 	t.Parallel()
 	s := NewScheduler[int](newKeyedGate(10), 10)
