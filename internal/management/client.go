@@ -8,6 +8,7 @@ package management
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -149,7 +150,7 @@ type StatusError struct {
 	Method string
 	Path   string
 	Status int
-	// Reason is the broker's explanation. It can be empty.
+	// Reason is the broker's explanation, shortened if it is long. It can be empty.
 	Reason string
 	// Needs describes the tags and permissions that a user needs for the request.
 	Needs string
@@ -178,7 +179,10 @@ func (e *StatusError) Is(target error) bool {
 	return false
 }
 
-const maxResponseBytes = 64 << 20
+const (
+	maxResponseBytes = 64 << 20
+	maxReasonLength  = 500 // in characters
+)
 
 func get[T any](ctx context.Context, c *Client, path, needs string) (T, error) {
 	var answer T
@@ -308,15 +312,13 @@ func (c *Client) roundTrip(request *http.Request) (*http.Response, []byte, error
 // parseReason returns RabbitMQ's explanation from an error response. It returns "" for other
 // bodies, such as a proxy's error page.
 func parseReason(body []byte) string {
-	var answer struct{ Error, Reason any }
-	if json.Unmarshal(body, &answer) != nil {
-		return ""
+	var answer struct{ Error, Reason string }
+	_ = json.Unmarshal(body, &answer) // skips a field of another type
+	reason := cmp.Or(answer.Reason, answer.Error)
+	if shortened := fmt.Sprintf("%.*s", maxReasonLength, reason); shortened != reason {
+		return shortened + "…"
 	}
-	if text, ok := answer.Reason.(string); ok && text != "" {
-		return text
-	}
-	text, _ := answer.Error.(string)
-	return text
+	return reason
 }
 
 // objectPath returns the path of an object in a virtual host. It fails for the names "." and "..":

@@ -2,7 +2,6 @@ package management
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -116,7 +115,7 @@ func (c *Client) Alarms(ctx context.Context) ([]Alarm, error) {
 	var answer struct {
 		Alarms []Alarm `json:"alarms"`
 	}
-	if json.Unmarshal(failed.body, &answer) == nil && len(answer.Alarms) > 0 {
+	if unmarshal(failed.body, &answer) == nil && len(answer.Alarms) > 0 {
 		return answer.Alarms, nil
 	}
 	return nil, err

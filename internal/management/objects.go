@@ -149,7 +149,7 @@ func (c *Client) WithoutLeader(ctx context.Context, vhost string) (names []strin
 	var answer struct {
 		Queues []Queue `json:"queues"`
 	}
-	if json.Unmarshal(failed.body, &answer) != nil || len(answer.Queues) == 0 {
+	if unmarshal(failed.body, &answer) != nil || len(answer.Queues) == 0 {
 		return nil, err // the 503 is not from the health check, which would list queues
 	}
 	for _, q := range answer.Queues {

@@ -5,6 +5,7 @@ import (
 	"math"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -80,4 +81,35 @@ func TestAnAnswerOfAnotherShapeIsNotRabbitMQs(t *testing.T) {
 		_, err := answering(t, answer).Queue(t.Context(), "/", "q")
 		require.ErrorIs(t, err, management.ErrUnreachable, answer)
 	}
+}
+
+func TestAWrongAnswerNeedsLittleMemory(t *testing.T) { //nolint:paralleltest // it counts the allocations of all goroutines
+	for name, answer := range map[string]string{
+		"numbers for objects": "[" + strings.Repeat("1,", 500_000) + "1]",
+		"a huge number too":   "[" + strings.Repeat("1,", 500_000) + beyondFloats + "]",
+		"objects for a name":  `[{"name": [` + strings.Repeat(`{"a":1},`, 200_000) + `1]}]`,
+		"too many objects":    "[" + strings.Repeat("{},", 1_000_000) + "{}]",
+	} {
+		c := answering(t, answer)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		_, err := c.Totals(t.Context(), "/")
+		runtime.ReadMemStats(&after)
+		require.ErrorIs(t, err, management.ErrUnreachable, name)
+		assert.Less(t, len(err.Error()), 1000, name)
+		assert.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(12*len(answer)), name)
+	}
+}
+
+func TestALongReasonIsShortened(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusBadRequest)
+		_, _ = fmt.Fprintf(w, `{"error": [1], "reason": %q}`, strings.Repeat("é", 100_000))
+	}))
+	t.Cleanup(server.Close)
+	_, err := newClient(t, server.URL).Queue(t.Context(), "/", "q")
+	var failed *management.StatusError
+	require.ErrorAs(t, err, &failed)
+	assert.Equal(t, strings.Repeat("é", 500)+"…", failed.Reason)
 }
