@@ -91,3 +91,16 @@ func TestCompleteALargeFile(t *testing.T) {
 	require.NoError(t, json.Indent(&want, []byte(export), "", "  "))
 	assert.Equal(t, want.String(), command(t, "definitions", "--complete", path).out)
 }
+
+func TestCompleteIndentsOnlyTenLevels(t *testing.T) {
+	t.Parallel()
+	nested := func(depth int) string { return strings.Repeat("[", depth) + "1,2" + strings.Repeat("]", depth) }
+	export := func(value string) []byte { return []byte(`{"exchanges":[],"note":` + value + "}\n") }
+	var want bytes.Buffer
+	require.NoError(t, json.Indent(&want, export(nested(9)), "", "  "))
+	assert.Equal(t, want.String(), commandWith(t, string(export(nested(9))), "definitions", "--complete", "-").out)
+
+	r := commandWith(t, string(export(nested(9000))), "definitions", "--complete", "-")
+	require.Less(t, len(r.out), len(nested(9000))+1000)
+	assert.Equal(t, strings.TrimSpace(string(export(nested(9000)))), strings.Join(strings.Fields(r.out), ""))
+}

@@ -59,8 +59,12 @@ func decodeEach[T object | binding | parameter](text []byte, list span, f func(T
 	return nil
 }
 
-// indent joins pieces of JSON, and formats them as json.Indent does. It drops stray commas, so the
-// caller can cut elements out of a list. No piece may end within a string.
+// maxIndentDepth is the deepest nesting that gets lines of its own. The output would otherwise grow
+// with the square of the depth.
+const maxIndentDepth = 10
+
+// indent joins pieces of JSON, and formats them as json.Indent does, up to maxIndentDepth. It drops
+// stray commas, so the caller can cut elements out of a list. No piece may end within a string.
 //
 // To use json.Indent, we would have to join the pieces first, and so copy a large file once more.
 func indent(pieces [][]byte) []byte {
@@ -72,7 +76,8 @@ func indent(pieces [][]byte) []byte {
 }
 
 func format(pieces [][]byte, write func([]byte)) {
-	line := []byte("\n")
+	line := append([]byte("\n"), bytes.Repeat([]byte("  "), maxIndentDepth)...)
+	depth := 0
 	comma := []byte(",")
 	colon := []byte(": ")
 	var opened, separated bool // whether the previous token was an opening bracket, or a comma
@@ -87,9 +92,9 @@ func format(pieces [][]byte, write func([]byte)) {
 			case ':':
 				write(colon)
 			case '}', ']':
-				line = line[:len(line)-2]
-				if !opened {
-					write(line)
+				depth--
+				if !opened && depth < maxIndentDepth {
+					write(line[:1+2*depth])
 				}
 				write(token)
 				opened = false
@@ -98,19 +103,20 @@ func format(pieces [][]byte, write func([]byte)) {
 				if separated {
 					write(comma)
 				}
-				if separated || opened {
-					write(line)
+				beginsElement := separated || opened
+				if beginsElement && depth <= maxIndentDepth {
+					write(line[:1+2*depth])
 				}
 				write(token)
 				opened = token[0] == '{' || token[0] == '['
 				separated = false
 				if opened {
-					line = append(line, "  "...)
+					depth++
 				}
 			}
 		}
 	}
-	write(line)
+	write(line[:1])
 }
 
 // tokenSize returns the length of the quoted string that text starts with, or 1 for any other byte.
