@@ -112,6 +112,9 @@ func withoutPassword(err error) error {
 	if isMisparsed(err) {
 		return fmt.Errorf("ladder: check that the database has one URL, with known parameters, and special characters in its password percent-encoded: %w", redact.Error(err))
 	}
+	if _, ok := errors.AsType[*pgconn.ParseConfigError](err); ok { // it has the whole URL, and its text can quote any part
+		return errors.New("ladder: the database's URL cannot be parsed: check its parameters with pgx.ParseConfig, and percent-encode special characters in its password")
+	}
 	failed, ok := err.(*pgconn.ConnectError) //nolint:errorlint // neither pgxpool nor database/sql wraps it
 	if !ok || failed.Config == nil {
 		return err

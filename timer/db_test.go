@@ -1,6 +1,7 @@
 package timer_test
 
 import (
+	"database/sql"
 	"net/url"
 	"testing"
 
@@ -42,5 +43,24 @@ func TestErrorsOfTheDatabaseAreSafeToPrint(t *testing.T) {
 		var failed *pgconn.ConnectError
 		require.ErrorAs(t, err, &failed, name)
 		assert.EqualError(t, failed, pool.Ping(ctx).Error(), name)
+	}
+}
+
+func TestAnUnparsedURLShowsNoPassword(t *testing.T) {
+	t.Parallel()
+	timers, err := timer.New(timer.Config{})
+	require.NoError(t, err)
+	for _, address := range []string{
+		"postgres://shop:secret@127.0.0.1:1/shop?sslmode=disabled",
+		"postgres://shop:a/b?target_session_attrs=secret@127.0.0.1:1/shop",
+		"host=127.0.0.1 port=1 password=a secret",
+	} {
+		db, err := sql.Open("pgx", address)
+		require.NoError(t, err)
+		_, err = timers.Schedule(t.Context(), timer.SQL(db), timer.Timer{Destination: "mail"})
+		require.ErrorContains(t, err, "cannot be parsed", address)
+		assert.NotContains(t, err.Error(), "secret")
+		assert.Empty(t, dumptest.Exposed(err, "secret"), address)
+		require.NoError(t, db.Close())
 	}
 }
