@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -153,13 +154,23 @@ func TestAListOfURLsIsRefused(t *testing.T) {
 	}
 }
 
+func TestTheEndOfAPasswordIsNoVirtualHost(t *testing.T) {
+	t.Parallel()
+	for _, password := range []string{"k9@Zq.x7/secret", "k9@Zq:77/secret", "k9@localhost/secret"} {
+		for _, line := range []string{"alerts", "dashboard", "permissions operator --user me"} {
+			out := offlineCommand(t.Context(), append(strings.Fields(line), "--url", "amqp://shop:"+password+"@127.0.0.1")...)
+			assert.False(t, strings.Contains(out, "secret"), line) //nolint:testifylint // the output is long
+			assert.Contains(t, out[:min(len(out), 500)], "%40", line)
+		}
+	}
+}
+
 func TestUnusualURLsWork(t *testing.T) {
 	t.Parallel()
 	for url, vhost := range map[string]string{
 		"amqp://u:p@a/shop,amqp://u:p@b/shop":        "shop",
 		"amqp://me@corp:p@s:s;pwd=$@[::1]:1/a;b:c/d": "a;b:c/d",
-		"amqp://u:p@a:5672/team@prod":                "team@prod",
-		"amqp://u:p@a.example/team@prod":             "team@prod",
+		"amqp://u:p@a.example/team%40prod":           "team@prod",
 		"amqp://u:amqp%3A%2F%2F@a/b:c%40d":           "b:c@d",
 		"amqps://u:p@a?cacertfile=C:/me@corp/ca.pem": "/",
 	} {
