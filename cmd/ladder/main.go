@@ -77,7 +77,7 @@ type commandLine struct {
 	ShowVersion versionCommand     `cmd:"" name:"version" help:"Print the version."`
 	ShowHelp    helpCommand        `cmd:"" name:"help" help:"Print the help of a command, or the general flags."`
 
-	environment []string // only for warnings; kong reads the variables itself
+	environment []string // only for checks; kong reads the variables itself
 }
 
 func main() {
@@ -130,6 +130,10 @@ func (line *commandLine) run(ctx context.Context, arguments []string, stdio stre
 		}
 	}()
 	kongplete.Complete(parser, kongplete.WithExitFunc(exit))
+	if err := checkUTF8(arguments); err != nil {
+		printNotice(stdio.err, err.Error())
+		return exitUsage
+	}
 	parsed, err := parser.Parse(arguments)
 	if err == nil {
 		err = errors.Join(line.applyFormatOverride(parsed, files), line.checkOutput(parsed))
@@ -143,6 +147,10 @@ func (line *commandLine) run(ctx context.Context, arguments []string, stdio stre
 	}
 	if err != nil {
 		printUsageError(stdio.err, parsed, err)
+		return exitUsage
+	}
+	if err := line.checkMistakes(parsed, files); err != nil {
+		printNotice(stdio.err, err.Error())
 		return exitUsage
 	}
 	for _, warning := range line.warnings(parsed, files) {

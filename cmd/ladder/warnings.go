@@ -15,8 +15,8 @@ import (
 // This file finds flags, variables and settings that have no effect or a surprising effect. No
 // warning quotes the value of a flag, because the value can be a password.
 
-// warnings checks the arguments, the configuration file and the environment.
-func (line *commandLine) warnings(parsed *kong.Context, files configCache) []string {
+// variables returns the environment by name.
+func (line *commandLine) variables() map[string]string {
 	variables := map[string]string{}
 	for _, variable := range line.environment {
 		name, value, _ := strings.Cut(variable, "=")
@@ -25,9 +25,21 @@ func (line *commandLine) warnings(parsed *kong.Context, files configCache) []str
 		}
 		variables[name] = value
 	}
+	return variables
+}
+
+// fileSettings returns the settings of the configuration file, if there is one.
+func (line *commandLine) fileSettings(files configCache) map[string]setting {
+	settings, _ := parseConfig(files.texts[string(line.Config)]) // an invalid file would already have ended the command
+	return settings
+}
+
+// warnings checks the arguments, the configuration file and the environment.
+func (line *commandLine) warnings(parsed *kong.Context, files configCache) []string {
+	variables := line.variables()
+	settings := line.fileSettings(files)
 	path := string(line.Config)
-	text, exists := files.texts[path]
-	settings, _ := parseConfig(text) // an invalid file would already have ended the command
+	_, exists := files.texts[path]
 	all := slices.Concat(unknownVariableWarnings(parsed, variables), variableWarnings(parsed, variables, settings), flagWarnings(parsed))
 	isConfig := func(flag *kong.Flag) bool { return flag.Name == "config" }
 	isRequested := variables["LADDER_CONFIG"] != "" || slices.ContainsFunc(explicitFlags(parsed), isConfig)
@@ -43,11 +55,35 @@ func (line *commandLine) warnings(parsed *kong.Context, files configCache) []str
 			all = append(all, fmt.Sprintf("%s: line %d: %q %s", path, s.line, key, quotedOrPaddedWarning))
 		}
 	}
-	// Package time silently falls back to UTC if TZ is invalid.
-	if zone := variables["TZ"]; time.Local.String() == "UTC" && !utcZonePattern.MatchString(zone) {
-		all = append(all, fmt.Sprintf("TZ %.100q is not a time zone such as Europe/Berlin, so times are in UTC", zone))
+	if zone := unknownZone(variables); zone != "" {
+		all = append(all, zone+", so times are in UTC")
 	}
 	return all
+}
+
+// unknownZone describes an invalid TZ, for which package time silently uses UTC, or returns "".
+func unknownZone(variables map[string]string) string {
+	if zone := variables["TZ"]; time.Local.String() == "UTC" && !utcZonePattern.MatchString(zone) {
+		return fmt.Sprintf("TZ %.100q is not a time zone such as Europe/Berlin", zone)
+	}
+	return ""
+}
+
+// emptyOverride describes an empty variable that overrides the file's value of a flag, or returns "".
+func emptyOverride(flag *kong.Flag, variables map[string]string, settings map[string]setting) string {
+	set := setVariables(flag, variables)
+	if len(set) == 0 || variables[set[0]] != "" || settings[flag.Name].value == nil {
+		return ""
+	}
+	return fmt.Sprintf("%s is empty, and overrides %q of the file: unset it to use the file", set[0], flag.Name)
+}
+
+// setVariables returns the names of a flag's variables that are set. Only the first has an effect.
+func setVariables(flag *kong.Flag, variables map[string]string) []string {
+	return slices.DeleteFunc(slices.Clone(flag.Envs), func(name string) bool {
+		_, ok := variables[name]
+		return !ok
+	})
 }
 
 var (
@@ -89,22 +125,18 @@ func unknownVariableWarnings(parsed *kong.Context, variables map[string]string) 
 // contain stray quotes or a line ending, typically from a .env file.
 func variableWarnings(parsed *kong.Context, variables map[string]string, settings map[string]setting) (all []string) {
 	explicit := explicitFlags(parsed)
-	isUnset := func(name string) bool {
-		_, ok := variables[name]
-		return !ok
-	}
 	for _, flag := range parsed.Flags() {
-		set := slices.DeleteFunc(slices.Clone(flag.Envs), isUnset)
+		set := setVariables(flag, variables)
 		if len(set) == 0 || slices.Contains(explicit, flag) {
 			continue
 		}
 		name, other := set[0], set[len(set)-1]
 		value := variables[name]
-		switch {
+		switch override := emptyOverride(flag, variables, settings); {
 		case variables[other] != value && variables[other] != "":
 			all = append(all, fmt.Sprintf("%s has no effect, because %s is set too", other, name))
-		case value == "" && settings[flag.Name].value != nil:
-			all = append(all, fmt.Sprintf("%s is empty, and overrides %q of the file: unset it to use the file", name, flag.Name))
+		case override != "":
+			all = append(all, override)
 		case isQuotedOrPadded(flag.Name, value):
 			all = append(all, name+" "+quotedOrPaddedWarning)
 		}
