@@ -46,9 +46,9 @@ func onlyReads(parsed *kong.Context) bool {
 	return true
 }
 
-// flagsThatMayBeEmpty have no other way to say "none". An operator needs that for a configured
-// management API that is down.
-var flagsThatMayBeEmpty = []string{"management-url", "content-type"}
+// flagsThatMayBeEmpty have no other way to say "none". An operator needs that to work without a
+// configured API that is down, or to change timers without the broker.
+var flagsThatMayBeEmpty = []string{"url", "management-url", "content-type"}
 
 // checkMistakes returns an error if a command that changes something has an empty flag, an empty
 // variable that overrides the file, or a local time in an unknown zone.

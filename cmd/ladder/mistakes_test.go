@@ -51,6 +51,8 @@ func TestEmptyFlagsThatHaveAMeaning(t *testing.T) {
 		r := command(t, strings.Fields(line+closedServers)...)
 		assert.Equal(t, exitUnreachable, r.code, r.err)
 	}
+	assert.Equal(t, exitUnreachable, command(t, "timers", "resend", "mail", "--url=", "--database=postgres://127.0.0.1:1/shop").code)
+	assertRefused(t, command(t, "resume", "mailer", "--url="), "URL")
 }
 
 func TestAChangeRefusesAnEmptyVariableThatOverridesTheFile(t *testing.T) {
