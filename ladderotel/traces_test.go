@@ -146,7 +146,7 @@ func TestTraceAcrossRetries(t *testing.T) {
 		assert.Equal(t, errTest.Error(), attempt.Status.Description)
 	}
 
-	operator, err := ops.New(ops.Config{Ladder: l, Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}})})
+	operator, err := ops.New(ops.Config{Ladder: l, Connection: brokertest.Steered(&ladder.Connection{URLs: []string{url}}), AllowUnseenPolicies: true})
 	require.NoError(t, err)
 	t.Cleanup(operator.Close)
 	o.until(t, func(s series) bool {

@@ -13,5 +13,6 @@
 // For deployments, see [Operator.Declare], [Definitions] and [Operator.Verify].
 //
 // Most checks need RabbitMQ's management API. Without it, operations use AMQP alone, and
-// Report.Unseen lists what they could not check.
+// Report.Unseen lists what they could not check. Operations in which a policy could delete messages
+// refuse to run, unless Config.AllowUnseenPolicies is set.
 package ops

@@ -140,6 +140,7 @@ func (o *Operator) drop(
 func (o *Operator) withoutManagementAPI() *Operator {
 	other := *o
 	other.client.Management = nil
+	other.config.AllowUnseenPolicies = true
 	return &other
 }
 

@@ -24,7 +24,7 @@ var ErrDelayedRetry = errors.New("ladder: the queue hides messages that are read
 // ErrDeliveryLimit means that a quorum queue has a delivery limit below 100,000. Before RabbitMQ
 // 4.3, each look at a message counts towards that limit. Past the limit, a failed, parked or
 // stopped message is deleted, and a waiting message leaves its level early. Only the management API
-// shows the limit.
+// shows the limit; see Config.AllowUnseenPolicies.
 //
 // Lists, dry runs, and replays or drops with a choose function refuse such a queue. Operations that
 // take all messages run, and add this error to Result.Errors if they have to put any back.
@@ -50,7 +50,7 @@ func (l *deliveryLimit) warn(result *Result) {
 // checkReadable returns an error if a queue must not be read at all, and its delivery limit if any.
 func (o *Operator) checkReadable(ctx context.Context, conn *session.Session, queue string) (*deliveryLimit, error) {
 	if o.client.Management == nil {
-		return nil, nil
+		return nil, o.checkReadableWithoutAPI(conn, queue)
 	}
 	s := &snapshot.Snapshot{Broker: snapshot.Broker{Version: conn.Version()}}
 	q, err := o.client.Management.Queue(ctx, o.client.VHost, queue)
@@ -76,6 +76,15 @@ func (o *Operator) checkReadable(ctx context.Context, conn *session.Session, que
 		advice = excludeFrom(p)
 	}
 	return nil, fmt.Errorf("%w: %s has %s: %s, and try again", ErrDelayedRetry, queue, snapshot.DelayedRetryType, advice)
+}
+
+// checkReadableWithoutAPI returns an error if reading the queue could count towards a delivery limit.
+func (o *Operator) checkReadableWithoutAPI(conn *session.Session, queue string) error {
+	isClassic := o.client.OwnsQueue(queue) && o.client.Ladder.Config().QueueType == ladder.Classic
+	if isClassic || version.NackSkipsDeliveryLimit(conn.Version()) {
+		return nil
+	}
+	return o.requireManagementURL("whether " + queue + " has a delivery limit, past which RabbitMQ before 4.3 deletes messages that are read and put back")
 }
 
 func excludeFrom(p snapshot.PolicyValue) string {

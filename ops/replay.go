@@ -36,10 +36,11 @@ import (
 // consumer nor a dead-letter exchange, the replay sends nothing. A consumer does not count while it
 // is unsubscribed because of [ladder.Unavailable] or a slow RateLimit.
 //
-// Only the management API shows a limit that a policy sets. Without the API, a replay needs
-// configure permission to find the queue's arguments, and sends small batches as fast as consumers
-// take them. If there are no consumers, or they take nothing for five seconds, the replay continues
-// as long as the queue grows by each batch. Result.Unseen names what could not be checked.
+// Only the management API shows a limit that a policy sets, so a replay fails without the API. With
+// Config.AllowUnseenPolicies, it then needs configure permission to find the queue's arguments, and
+// sends small batches as fast as consumers take them. If there are no consumers, or they take
+// nothing for five seconds, the replay continues as long as the queue grows by each batch.
+// Result.Unseen names what could not be checked.
 var ErrNoRoom = errors.New("ladder: the queue has no room")
 
 // A replayer republishes failed, parked or stopped messages, as fast as their queues can take them.
@@ -68,6 +69,12 @@ func (o *Operator) withReplayer(ctx context.Context, to *Operator, opts readOpti
 	if err := o.checkRate(); err != nil {
 		return result, err
 	}
+	isReplay := to == o // a move fills only the other ladder's own queues
+	if isReplay {
+		if err := o.requireAPIForReplay(ctx); err != nil {
+			return result, err
+		}
+	}
 	p := &replayer{
 		from: o,
 		opts: opts,
@@ -76,6 +83,8 @@ func (o *Operator) withReplayer(ctx context.Context, to *Operator, opts readOpti
 			Rate:        o.replayRate,
 			DryRun:      opts.dryRun,
 			OnUnchecked: opts.onUnseen,
+
+			AllowUnseenPolicies: o.config.AllowUnseenPolicies,
 		},
 		reportedFull: map[backpressure.FullError]bool{},
 	}

@@ -31,7 +31,7 @@ func TestSlowQueuesDoNotHideTheReasonsOfAShortOne(t *testing.T) {
 	queues = append(queues, ops.FailedQueue{Queue: "mailer.failed", Ready: 3})
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(t, err)
-	o, err := ops.New(ops.Config{Ladder: l, Connection: &ladder.Connection{URLs: []string{s.address}}})
+	o, err := ops.New(ops.Config{Ladder: l, Connection: &ladder.Connection{URLs: []string{s.address}}, AllowUnseenPolicies: true})
 	require.NoError(t, err)
 	defer o.Close()
 

@@ -23,6 +23,8 @@ type inspection struct {
 	journal *overview.Journal // nil if there is none, or it could not be read
 	stats   map[string]ops.Backlog
 	unread  []string // what could not be checked, in addition to Report.Unseen
+
+	needsManagementURL bool
 }
 
 // An inspector makes inspections. With --watch, it reads only the journal's new notes each time.
@@ -71,6 +73,7 @@ func (i *inspector) inspect(ctx context.Context, report func(context.Context) (*
 	found.addUnreadQueues("the consumers of %s, which RabbitMQ has not counted yet", func(q ops.ConsumerQueue) bool {
 		return q.Consumers == nil && !q.Paused && i.includes(q)
 	})
+	found.needsManagementURL = i.flags.needsManagementURL()
 	found.ParkedSchedules = i.flags.parkedSchedules(ctx, found.Report, found.Timers)
 	return found, nil
 }

@@ -62,10 +62,10 @@ func TestAListSaysWhyItHasNoSummary(t *testing.T) {
 	slow, count := s.onASlowLine()
 	slow.awaitOnTerminal("failed list mailer --timeout=18s", `is left out: they could not be read within 3s\. Raise --timeout`)
 	fixture.WaitForCount(t, s.address, "mailer.failed", count)
-	s.awaitOnTerminal("failed list mailer --management-url=", `is left out: reading them needs --management-url`)
+	s.awaitOnTerminal("failed list mailer "+noAPI, `is left out: reading them needs --management-url`)
 
 	s.fail("billing.failed", "expired", 3, amqp.Publishing{})
-	s.awaitOnTerminal("failed list billing --management-url=", `all messages by reason .* expired 3 `)
+	s.awaitOnTerminal("failed list billing "+noAPI, `all messages by reason .* expired 3 `)
 	s.fail("billing.failed", "expired", 10_000, amqp.Publishing{})
 	s.awaitOnTerminal("failed list billing", `is left out: the queue is too large`)
 }

@@ -30,7 +30,7 @@ func TestAMistypedQueueNamesTheNearest(t *testing.T) {
 	s.write(0, journal.Note{Kind: journal.Failed, Time: then, Queue: "webhooks", ID: "a"}, journal.Note{Kind: journal.Failed, Time: then, Queue: "healthy2", ID: "b"})
 	do := func(line string) ran { return command(t, slices.Concat(s.flags, strings.Fields(line))...) }
 	const hint = `ladder: there is no queue "webhoks". Did you mean "webhooks"?` + "\n"
-	for _, api := range []string{"", "--management-url= "} {
+	for _, api := range []string{"", noAPI + " "} {
 		for _, line := range []string{"failed list %s", "failed replay %s", "failed drop %s --yes --note=x", "pause %s", "bind %s hook"} {
 			assert.Equal(t, ran{exitFailed, "", hint}, do(api+fmt.Sprintf(line, "webhoks")), api+line)
 		}

@@ -157,7 +157,7 @@ func newPanicSearch(t *testing.T) (Search, brokertest.Log) {
 	}
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(t, err)
-	o, err := ops.New(ops.Config{Ladder: l, Connection: rabbit})
+	o, err := ops.New(ops.Config{Ladder: l, Connection: rabbit, AllowUnseenPolicies: true})
 	require.NoError(t, err)
 	return Search{
 		Operator:     o,

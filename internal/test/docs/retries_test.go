@@ -95,7 +95,7 @@ func TestConsumeOrders(t *testing.T) {
 }
 
 func replay(ctx context.Context, l *ladder.Ladder, url string) error {
-	operator, err := ops.New(ops.Config{Ladder: l, Connection: &ladder.Connection{URLs: []string{url}}})
+	operator, err := ops.New(ops.Config{Ladder: l, Connection: &ladder.Connection{URLs: []string{url}}, AllowUnseenPolicies: true})
 	if err != nil {
 		return err
 	}
@@ -132,7 +132,7 @@ func limited(url string) ladder.ConsumerConfig {
 }
 
 func declare(ctx context.Context, l *ladder.Ladder, connection *ladder.Connection) error {
-	operator, err := ops.New(ops.Config{Ladder: l, Connection: connection})
+	operator, err := ops.New(ops.Config{Ladder: l, Connection: connection, AllowUnseenPolicies: true})
 	if err != nil {
 		return err
 	}
@@ -266,7 +266,7 @@ func TestDeliveryLimit(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, publisher.Publish(ctx, "email.delivery", amqp.Publishing{MessageId: "deadly"}))
 	defer func() { require.NoError(t, publisher.Close(ctx)) }()
-	operator, err := ops.New(ops.Config{Ladder: l, Connection: &ladder.Connection{URLs: []string{url}}})
+	operator, err := ops.New(ops.Config{Ladder: l, Connection: &ladder.Connection{URLs: []string{url}}, AllowUnseenPolicies: true})
 	require.NoError(t, err)
 	defer operator.Close()
 	var failed *ladder.Delivery

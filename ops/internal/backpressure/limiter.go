@@ -33,6 +33,9 @@ type Limiter struct {
 	Unchecked   []string     // what could not be checked
 	OnUnchecked func(string) // is called with each new line of Unchecked; can be nil
 
+	// AllowUnseenPolicies lets Admit accept a queue whose policies the management API doesn't show.
+	AllowUnseenPolicies bool
+
 	// The limiter needs its own connection, because the replay throttles its reading connection
 	// while it handles a batch.
 	session    *session.Session

@@ -13,6 +13,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/table"
 	"github.com/rabbitladder/ladder/internal/version"
@@ -82,13 +83,13 @@ func (l limits) size(load Load) amount {
 // loadLimits uses AMQP, which reveals the queue's arguments but not its policies.
 func (q *queue) loadLimits(ctx context.Context) error {
 	l := q.limiter
-	why := "this needs the management API"
+	why := errors.New("this needs the management API")
 	if l.Client.Management != nil {
 		err := q.refreshFromAPI(ctx)
 		if err == nil || !broker.CanContinueWithoutAPI(ctx, err) {
 			return err
 		}
-		why = err.Error()
+		why = err
 	}
 	facts, _ := declare.DiscoverQueue(ctx, l.session, q.name, map[string]any{})
 	kind, _ := facts.Arguments["x-queue-type"].(string)
@@ -99,8 +100,7 @@ func (q *queue) loadLimits(ctx context.Context) error {
 	q.limits.hasDeadLetterExchange = facts.Arguments["x-dead-letter-exchange"] != nil
 	q.policiesUnknown = true
 	if facts.Arguments != nil {
-		l.ReportUnchecked(fmt.Sprintf("whether a policy limits the length of queue %s or sets a TTL: %s", q.name, why))
-		return nil
+		return q.reportUnseenLimits("a policy", why, l.AllowUnseenPolicies)
 	}
 	err := snapshot.CheckLongName(ctx, l.Client, l.session, q.name)
 	if err == nil {
@@ -117,7 +117,18 @@ func (q *queue) loadLimits(ctx context.Context) error {
 	if _, refused := broker.AsRefusal(err); err != nil && !refused && !errors.Is(err, session.ErrRefusalLost) {
 		return err
 	}
-	l.ReportUnchecked(fmt.Sprintf("whether an argument or a policy limits the length of queue %s or sets a TTL: %s", q.name, why))
+	seemsMissing := err != nil && errors.Is(why, management.ErrNotFound) // the publish will tell
+	return q.reportUnseenLimits("an argument or a policy", why, l.AllowUnseenPolicies || seemsMissing)
+}
+
+// reportUnseenLimits records that the limits from a source are unknown, or returns an error if the
+// replay may not go on without knowing them.
+func (q *queue) reportUnseenLimits(source string, why error, mayGoOn bool) error {
+	unseen := fmt.Errorf("whether %s limits the length of queue %s or sets a TTL: %w", source, q.name, why)
+	if !mayGoOn {
+		return fmt.Errorf("could not check %w. %s", unseen, broker.AllowUnseenPoliciesHint)
+	}
+	q.limiter.ReportUnchecked(unseen.Error())
 	return nil
 }
 

@@ -47,6 +47,9 @@ func CanContinueWithoutAPI(ctx context.Context, err error) bool {
 	return ctx.Err() == nil && !errors.Is(err, ladder.ErrInvalidConfig)
 }
 
+// AllowUnseenPoliciesHint ends the error of an operation that refuses to run without the API.
+const AllowUnseenPoliciesHint = "To accept the risk, pass --allow-unseen-policies (AllowUnseenPolicies in a program)"
+
 // WithContextCause adds context.Cause(ctx) to a non-nil err if ctx has ended.
 func WithContextCause(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() == nil {

@@ -129,7 +129,7 @@ func TestDeliveriesAndEventsAreSafeToPrint(t *testing.T) {
 	d.await("hold began", "hold ended", "key's hold began", "key's hold ended")
 
 	fixture.WaitForCount(t, rabbit.URLs[0], "plain.failed", 1)
-	operator, err := ops.New(ops.Config{Ladder: l, Connection: rabbit})
+	operator, err := ops.New(ops.Config{Ladder: l, Connection: rabbit, AllowUnseenPolicies: true})
 	require.NoError(t, err)
 	defer operator.Close()
 	choose := func(source string) func(*ladder.Delivery) bool {

@@ -27,7 +27,7 @@ func TestMessageWithoutAnIDNeverGetsOne(t *testing.T) {
 		return fixture.ErrTest
 	})
 	require.NoError(t, fixture.OpenChannel(t, url).Publish("", "work", true, false, amqp.Publishing{}))
-	o, err := ops.New(ops.Config{Ladder: l, Connection: fixture.ConnectionTo(url)})
+	o, err := ops.New(ops.Config{Ladder: l, Connection: fixture.ConnectionTo(url), AllowUnseenPolicies: true})
 	require.NoError(t, err)
 	defer o.Close()
 	for range 2 {

@@ -115,7 +115,7 @@ func (s *crashingService) superviseUntilIn(queue string) (crashes int) {
 // replay checks that the killer starts anew after a replay.
 func (s *crashingService) replay() {
 	s.t.Helper()
-	o, err := ops.New(ops.Config{Ladder: s.ladder, Connection: fixture.Patient(s.url)})
+	o, err := ops.New(ops.Config{Ladder: s.ladder, Connection: fixture.Patient(s.url), AllowUnseenPolicies: true})
 	require.NoError(s.t, err)
 	defer o.Close()
 	result, err := o.ReplayFailed(testwait.Context(s.t), "work", nil)

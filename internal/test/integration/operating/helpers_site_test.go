@@ -83,7 +83,11 @@ func (s *site) newOperator(change ...func(*ops.Config)) *ops.Operator {
 // holdingFlag matches the flag that suggested commands have with LADDER_HOLDING=on.
 const holdingFlag = `(--max-holding-delay \S+ )?`
 
-func withoutAPI(c *ops.Config) { c.ManagementURL = "" }
+// withoutAPI is for a user who has no management API, and accepts the risk.
+func withoutAPI(c *ops.Config) {
+	c.ManagementURL = ""
+	c.AllowUnseenPolicies = true
+}
 
 // declare declares the ladder and a bound queue.
 func (s *site) declare() {

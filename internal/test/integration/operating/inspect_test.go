@@ -179,8 +179,8 @@ func TestAUserWhoMayLookAtNothing(t *testing.T) {
 	user := fmt.Sprintf("user-%d", time.Now().UnixNano())
 	require.NoError(t, broker.AddUser(testwait.Context(t), user, "secret", s.vhost, "^$", "^$", "^$"))
 	t.Cleanup(func() { assert.NoError(t, broker.DeleteUser(context.Background(), user)) })
-	s.operator = s.newOperator(func(c *ops.Config) {
-		c.Connection, c.ManagementURL = fixture.ConnectionTo(broker.UserURL(user, "secret", s.vhost)), ""
+	s.operator = s.newOperator(withoutAPI, func(c *ops.Config) {
+		c.Connection = fixture.ConnectionTo(broker.UserURL(user, "secret", s.vhost))
 	})
 	report := s.inspect()
 	require.Len(t, report.Findings, 1)

@@ -81,7 +81,7 @@ func TestFaultLongTokensAreRenewed(t *testing.T) { //nolint:tparallel // the ala
 		require.NoError(t, p.Publish(testwait.Context(t), "fail", amqp.Publishing{}))
 		fixture.Receive(t, started)
 		fixture.WaitForCount(t, url, "jobs.failed", 1)
-		o, err := ops.New(ops.Config{Ladder: l, Connection: &login.Connection})
+		o, err := ops.New(ops.Config{Ladder: l, Connection: &login.Connection, AllowUnseenPolicies: true})
 		require.NoError(t, err)
 		defer o.Close()
 		_, err = o.DropFailed(fixture.Unhurried(t), "jobs", "a test", func(*ladder.Delivery) bool {

@@ -50,7 +50,7 @@ func (p *part) leaveMessages(ctx context.Context) {
 
 // openMessages reports each message, and leaves all queues empty.
 func (p *part) openMessages(ctx context.Context) {
-	operator := must(ops.New(ops.Config{Ladder: p.ladder, Connection: p.connection}))
+	operator := must(ops.New(ops.Config{Ladder: p.ladder, Connection: p.connection, ManagementURL: os.Getenv("LADDER_MANAGEMENT_URL")}))
 	defer operator.Close()
 	for _, d := range must(operator.ListFailed(ctx, p.queue, 10)) {
 		p.report("listed %s", p.describe(d))
