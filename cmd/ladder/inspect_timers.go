@@ -2,13 +2,16 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/overview"
@@ -17,8 +20,12 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// timersCheckTimeout keeps an unresponsive database from delaying the report about the broker.
-const timersCheckTimeout = 3 * time.Second
+const (
+	// timersCheckTimeout keeps an unresponsive database from delaying the report of "inspect".
+	timersCheckTimeout = 3 * time.Second
+	// databaseRetryInterval is the pause between attempts to reach a database that is down.
+	databaseRetryInterval = 500 * time.Millisecond
+)
 
 // A timersCheck has the status of timers and schedules, or the reason why it is unknown.
 type timersCheck struct {
@@ -26,27 +33,64 @@ type timersCheck struct {
 	Error string `json:"error,omitempty"`
 }
 
-// checkTimers reads the status of the timers. It returns nil if no database is configured.
-func (f *ladderFlags) checkTimers(ctx context.Context) *timersCheck {
+// checkTimers reads the status of the timers. It returns nil if no database is configured. If
+// isPatient is true, it keeps trying to reach the database until --timeout has passed.
+func (f *ladderFlags) checkTimers(ctx context.Context, isPatient bool) *timersCheck {
 	if f.Database == "" {
 		return nil
 	}
 	limit := min(f.Timeout, timersCheckTimeout)
+	if isPatient {
+		limit = f.Timeout
+	}
 	end := time.Now().Add(limit)
 	ctx, cancel := context.WithDeadline(ctx, end)
 	defer cancel()
-	var status timer.Status
-	err := f.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
-		status, err = timers.Status(ctx, db)
-		return err
-	})
-	switch {
-	case err == nil:
-		return &timersCheck{Status: &status}
-	case !time.Now().Before(end):
-		return &timersCheck{Error: fmt.Sprintf("the database has not answered within %s", limit)}
+	why := fmt.Sprintf("the database has not answered within %s", limit)
+	for {
+		var status timer.Status
+		err := f.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
+			status, err = timers.Status(ctx, db)
+			return err
+		})
+		if err == nil {
+			return &timersCheck{Status: &status}
+		}
+		if time.Now().Before(end) { // otherwise the previous attempt's error says more
+			why = redactPasswords(f.describeError(err), false)
+		}
+		if !isPatient || !isDatabaseDown(err) || await.Sleep(ctx, databaseRetryInterval) != nil {
+			return &timersCheck{Error: why}
+		}
 	}
-	return &timersCheck{Error: redactPasswords(f.describeError(err), false)}
+}
+
+// isDatabaseDown reports whether an error of withTimers can end by itself, as after a restart.
+func isDatabaseDown(err error) bool {
+	if answer, ok := errors.AsType[*pgconn.PgError](err); ok {
+		const (
+			connectionException   = "08"
+			insufficientResources = "53"
+			operatorIntervention  = "57"
+		)
+		isOfClass := func(class string) bool { return strings.HasPrefix(answer.Code, class) }
+		return isOfClass(connectionException) || isOfClass(insufficientResources) || isOfClass(operatorIntervention)
+	}
+	return errors.Is(err, errDatabaseUnreachable)
+}
+
+// uncheckedProblems keeps a status from passing although the timers could not be read.
+func (c *timersCheck) uncheckedProblems() []ops.Finding {
+	if c == nil || c.Status != nil {
+		return nil
+	}
+	return []ops.Finding{{
+		Severity: ops.Error,
+		Code:     "timers-unchecked",
+		Object:   "timers",
+		Problem:  "The timers can't be read, so relays may be sending none: " + c.Error,
+		Remedy:   "Check the database, --database and --schema.",
+	}}
 }
 
 func (c *timersCheck) problems() (all []ops.Finding) {

@@ -3,8 +3,11 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"io"
 	"net"
+	"net/url"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -12,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/ops"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -52,6 +56,74 @@ func TestInspectChecksTimers(t *testing.T) {
 	out = do("inspect", "--database", "postgres://u:p@"+silent.Addr().String()+"/d")
 	assert.Contains(t, out, "timers could not be checked: the database has not answered within 3s")
 	assert.NotContains(t, out, "All is well.")
+}
+
+func TestUncheckedTimersAreAProblemInTheStatus(t *testing.T) {
+	t.Parallel()
+	s := newTimerFixture(t)
+	flags, _ := at(t)
+	succeeding(t, flags)("declare")
+	for says, arguments := range map[string][]string{
+		"has not answered within 4s": {"--timeout=4s", "--database", "postgres://u:secret@" + silentAddress(t) + "/d"},
+		"there are no timer tables":  {"--schema=misspelled", "--database", s.url},
+	} {
+		r := command(t, slices.Concat(flags, []string{"status", "-o", "json"}, arguments)...)
+		assert.Equal(t, exitNegative, r.code, r.err)
+		assert.NotContains(t, r.out, "secret")
+		var shown statusJSON
+		require.NoError(t, json.Unmarshal([]byte(r.out), &shown))
+		i := slices.IndexFunc(shown.Problems, func(f ops.Finding) bool { return f.Code == "timers-unchecked" })
+		require.GreaterOrEqual(t, i, 0, r.out)
+		assert.Contains(t, shown.Problems[i].Problem, says)
+	}
+}
+
+func TestStatusWaitsForADatabaseThatRestarts(t *testing.T) {
+	t.Parallel()
+	s := newTimerFixture(t)
+	flags, _ := at(t)
+	succeeding(t, flags)("declare")
+	database, err := url.Parse(s.url)
+	require.NoError(t, err)
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	target := database.Host
+	var all sync.WaitGroup
+	defer all.Wait()
+	defer func() { _ = listener.Close() }()
+	all.Go(func() {
+		const dropped = 3 // more than one attempt of pgx needs
+		for n := 0; ; n++ {
+			client, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			if n >= dropped {
+				forward(client, target)
+			}
+			_ = client.Close()
+		}
+	})
+	database.Host = listener.Addr().String()
+	r := command(t, slices.Concat(flags, []string{"--schema", s.schema, "--database", database.String(), "status"})...)
+	assert.Zero(t, r.code, r.out)
+	assert.Contains(t, r.out, "All is well.")
+}
+
+// forward connects a client to the target, until the client leaves.
+func forward(client net.Conn, target string) {
+	server, err := net.Dial("tcp", target)
+	if err != nil {
+		return
+	}
+	var answers sync.WaitGroup
+	answers.Go(func() {
+		_, _ = io.Copy(client, server)
+		_ = client.Close()
+	})
+	_, _ = io.Copy(server, client)
+	_ = server.Close()
+	answers.Wait()
 }
 
 func TestStatusNamesTheRemedyForTimersThatAreBackingOff(t *testing.T) {

@@ -33,6 +33,7 @@ type inspector struct {
 	operator       *ops.Operator
 	journal        *ops.JournalReader // nil skips the journal and the statistics
 	journalTimeout time.Duration
+	awaitsDatabase bool   // wait the whole --timeout for a database that is down
 	onlyQueue      string // the argument of "status"
 	// hasJournal saves repeating a check that, without the management API, makes the broker log an
 	// error.
@@ -45,7 +46,7 @@ func (i *inspector) inspect(ctx context.Context, report func(context.Context) (*
 	defer cancel()
 	var wg sync.WaitGroup
 	var journalErr error
-	wg.Go(func() { found.Timers = i.flags.checkTimers(ctx) })
+	wg.Go(func() { found.Timers = i.flags.checkTimers(ctx, i.awaitsDatabase) })
 	if i.journal != nil {
 		wg.Go(func() { found.journal, journalErr = i.readJournal(ctx) })
 	}
