@@ -67,13 +67,53 @@ func TestLargeLimitIsAWarningUntilAQueueNearsIt(t *testing.T) {
 }
 
 // The status shows a minor finding as a note, so another rule's finding would go unseen.
-func TestOnlyTheHeadroomRuleIsMinor(t *testing.T) {
+func TestWhichRulesAreMinor(t *testing.T) {
 	t.Parallel()
 	for key, rules := range rulesByPolicyKey {
 		for _, r := range rules {
 			isHarmless := strings.Contains(r.effect, "no harm yet")
-			require.Equal(t, isHarmless, r.severity == minor, "%s: %s", key, r.effect)
+			require.Equal(t, isHarmless || r.roles == roleConsumer, r.severity == minor, "%s: %s", key, r.effect)
 		}
+	}
+}
+
+func TestWhichPoliciesDropABacklog(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	type values = management.Definition
+	for name, c := range map[string]struct {
+		kind              string
+		policy, arguments values
+		drops             bool
+	}{
+		"length":                  {"quorum", values{"max-length": 20.0}, nil, true},
+		"bytes":                   {"classic", values{"max-length-bytes": 1e9}, nil, true},
+		"TTL":                     {"quorum", values{"message-ttl": 1e4, "overflow": "reject-publish"}, nil, true},
+		"rejects":                 {"quorum", values{"max-length": 20.0, "overflow": "reject-publish"}, nil, false},
+		"rejects by its argument": {"classic", values{"max-length": 20.0}, values{"x-overflow": "reject-publish"}, false},
+		"unsupported overflow":    {"quorum", values{"max-length": 20.0, "overflow": "reject-publish-dlx"}, nil, true},
+		"dead-letters":            {"quorum", values{"max-length": 20.0, "dead-letter-exchange": "dead"}, nil, false},
+		"only its own limit":      {"quorum", values{"delivery-limit": 5.0}, values{"x-max-length": 20.0}, false},
+		"own limit is lower":      {"quorum", values{"max-length": 20.0}, values{"x-max-length": 10.0}, false},
+		"own limit is the same":   {"quorum", values{"message-ttl": 20.0}, values{"x-message-ttl": 20.0}, false},
+		"own limit is higher":     {"quorum", values{"max-length": 20.0}, values{"x-max-length": 30.0}, true},
+		"stream":                  {"stream", values{"max-length-bytes": 1e9}, nil, false},
+		"paused, but missing":     {"", values{"max-length": 20.0}, nil, false},
+	} {
+		d := &diagnosis{ladder: l, snapshot: snapshot.New()}
+		d.snapshot.Consumers.Queues = []management.Queue{{Name: "mailer", Type: c.kind, Arguments: c.arguments}}
+		d.snapshot.Policies.Regular = policy.NewList("policy", []management.Policy{{
+			Name: "platform", Pattern: "^mailer$", ApplyTo: "all", Definition: c.policy,
+		}}, "")
+		d.checkPolicies()
+		if !c.drops {
+			require.Empty(t, d.findings, name)
+			continue
+		}
+		require.Len(t, d.findings, 1, name)
+		require.Equal(t, PolicyDropsMessages, d.findings[0].Code, name)
+		require.True(t, d.findings[0].Minor, name)
 	}
 }
 

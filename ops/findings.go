@@ -10,8 +10,8 @@ type Finding struct {
 	Problem string `json:"problem"`
 	// Remedy says what to do.
 	Remedy string `json:"remedy"`
-	// Minor marks a warning that needs no attention yet: a large length limit that the queues are
-	// far below. Hosted brokers give all queues such a limit.
+	// Minor marks a warning that needs no attention yet: [PolicyDropsMessages], or a large length
+	// limit that the queues are far below. Hosted brokers give all queues such a limit.
 	Minor bool `json:"minor,omitempty"`
 }
 
@@ -67,6 +67,10 @@ const (
 	// With reject-publish, a limit of at least 100,000 messages or 100 MB is only a warning while
 	// the queues stay below 80 % of the limit.
 	PolicyMaxLength Code = "policy-max-length"
+	// PolicyDropsMessages is a policy whose length limit or message TTL makes a queue of yours drop
+	// messages. It is not reported if the queue has a dead-letter exchange, or if the queue's own
+	// arguments set a limit that is as low.
+	PolicyDropsMessages Code = "policy-drops-messages"
 	// PolicyOverflow is a policy that overrides reject-publish on a queue of the ladder. That turns
 	// at-least-once dead-lettering off, so messages can be lost.
 	PolicyOverflow Code = "policy-overflow"

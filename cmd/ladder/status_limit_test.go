@@ -106,3 +106,17 @@ func TestALargeLimitIsANoteInTheStatus(t *testing.T) {
 	assert.Equal(t, 2, strings.Count(watched.String(), note))
 	assert.NotContains(t, watched.String(), "! ")
 }
+
+func TestAPolicyThatDropsABacklogIsANoteInTheStatus(t *testing.T) {
+	t.Parallel()
+	s := newFindFixture(t, "--queue-type=quorum")
+	policy := brokertest.Policy{Pattern: "^mailer$", ApplyTo: "queues", Definition: map[string]any{"max-length": 20}}
+	require.NoError(t, brokertest.For(t).Broker.SetPolicy(t.Context(), fixture.VHostOf(t, s.address), "platform", policy))
+	for _, name := range []string{"inspect", "verify"} {
+		r := s.try(name)
+		assert.Equal(t, exitNegative, r.code, name)
+		assert.Regexp(t, `WARNING policy-drops-messages: policy platform\s+It applies to mailer\. Its max-length is 20\.`, r.out, name)
+	}
+	s.do("verify --no-warnings")
+	assert.Contains(t, s.do("status").out, "NOTE: policy-drops-messages: policy platform: It applies to mailer.")
+}
