@@ -132,7 +132,7 @@ func limited(url string) ladder.ConsumerConfig {
 }
 
 func declare(ctx context.Context, l *ladder.Ladder, connection *ladder.Connection) error {
-	operator, err := ops.New(ops.Config{Ladder: l, Connection: connection, AllowUnseenPolicies: true})
+	operator, err := ops.New(ops.Config{Ladder: l, Connection: connection})
 	if err != nil {
 		return err
 	}
