@@ -5,20 +5,23 @@ import (
 	"errors"
 	"fmt"
 	"html/template"
-	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
-	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// sampleSize is the number of timers that a confirmation shows.
-const sampleSize = 5
+const (
+	// sampleSize is the number of timers that a confirmation shows.
+	sampleSize = 5
+	// maxTallyMarks is how many timers may be sent while the user reads a confirmation. Each adds
+	// eleven bytes to the form.
+	maxTallyMarks = 10_000
+)
 
 // A prefixPage cancels or moves the timers whose keys begin with a prefix. A GET asks for
 // confirmation, a POST makes the change, and a second GET shows the result.
@@ -32,8 +35,7 @@ type prefixPage struct {
 	NeedsConfirmation bool
 	Count             int
 	Sample            []timer.Entry
-	// Sentinel is one of the timers. If its due time changes before the POST, the move is refused.
-	Sentinel timer.Entry
+	Tally             string // identifies the counted timers
 
 	Receipt *receipt
 	Changes timer.Changes
@@ -112,17 +114,13 @@ func (h *handler) showPrefix(r *request) (_ any, err error) {
 }
 
 func (h *handler) previewPrefix(ctx context.Context, page *prefixPage) (err error) {
-	entries, err := h.Timers.List(ctx, h.Database, page.Destination, timer.ListOptions{Prefix: page.Prefix})
+	entries, err := h.Timers.List(ctx, h.Database, page.Destination, timer.ListOptions{Prefix: page.Prefix, Limit: sampleSize})
 	if err != nil {
 		return err
 	}
-	if page.Count, err = h.Timers.Count(ctx, h.Database, page.Destination, page.Prefix); err != nil {
+	page.Count, page.Tally, err = inside.Of(h.Timers).Tally(ctx, h.Timers, h.Database, page.Destination, page.Prefix, maxTallyMarks)
+	if err != nil {
 		return err
-	}
-	for _, e := range entries { // choose the timer due last, which is least likely to be sent before the POST
-		if isMovable(e) && !isSuspended(e) && e.Due.After(page.Sentinel.Due) {
-			page.Sentinel = e
-		}
 	}
 	page.Sample = entries[:min(len(entries), sampleSize)]
 	page.NeedsConfirmation = true
@@ -136,10 +134,13 @@ func (h *handler) changeByPrefix(r *request) (template.URL, error) {
 		return "", err
 	}
 	return h.forms.once(r, func(ctx context.Context) (template.URL, error) {
-		err := h.checkUnchanged(ctx, page, r.PostForm)
-		if err != nil {
-			return "", fmt.Errorf("nothing was done: %w", err)
+		tally := r.PostForm.Get("tally")
+		if tally == "" {
+			return "", errors.New("nothing was done: the form is incomplete")
 		}
+		// The tally also detects a move by another replica or user, whereas h.forms.once only
+		// detects a form that reaches this process twice.
+		timers := inside.Of(h.Timers).WithTally(h.Timers, tally)
 		var c timer.Changes
 		kind := actionCancelTimers
 		filter := describePrefix(page.Destination, page.Prefix)
@@ -149,9 +150,9 @@ func (h *handler) changeByPrefix(r *request) (template.URL, error) {
 		}
 		maybeApplied, err := h.inTransaction(ctx, func(db timer.DB) (err error) {
 			if page.Action == "move" {
-				c, err = h.Timers.MoveAll(ctx, db, page.Destination, page.Prefix, page.By)
+				c, err = timers.MoveAll(ctx, db, page.Destination, page.Prefix, page.By)
 			} else {
-				c, err = h.Timers.CancelAll(ctx, db, page.Destination, page.Prefix)
+				c, err = timers.CancelAll(ctx, db, page.Destination, page.Prefix)
 			}
 			return err
 		})
@@ -164,31 +165,4 @@ func (h *handler) changeByPrefix(r *request) (template.URL, error) {
 		h.auditedOperator(r, filter).NoteAction(ctx, kind, c.Changed)
 		return page.Link("changed", strconv.Itoa(c.Changed), "late", strconv.Itoa(c.TooLate)), nil
 	})
-}
-
-// checkUnchanged returns an error if there are more timers than the user has confirmed. For a move,
-// it also fails if the Sentinel has changed. That check detects a move by another replica or user,
-// whereas h.forms.once only detects a form that reaches this process twice.
-func (h *handler) checkUnchanged(ctx context.Context, page *prefixPage, form url.Values) error {
-	counted, err := strconv.Atoi(form.Get("count"))
-	if err != nil {
-		return errors.New("the form is incomplete")
-	}
-	n, err := h.Timers.Count(ctx, h.Database, page.Destination, page.Prefix)
-	if err != nil {
-		return err
-	}
-	if n > counted {
-		return fmt.Errorf("you confirmed %s, but now there are %s", humanize.Count(counted, "timer"), humanize.Number(n))
-	}
-	key, err := url.QueryUnescape(form.Get("witness"))
-	if err != nil || key == "" || page.Action != "move" {
-		return err
-	}
-	entries, err := h.timersWithKey(ctx, page.Destination, key)
-	sameDue := func(e timer.Entry) bool { return strconv.FormatInt(e.Due.UnixMicro(), 10) == form.Get("due") }
-	if err == nil && !slices.ContainsFunc(entries, sameDue) {
-		err = errors.New("these timers have changed since they were counted, and may have been moved already: check their times")
-	}
-	return err
 }

@@ -255,10 +255,6 @@ func (h *handler) timersWithKey(ctx context.Context, destination, key string) ([
 // not have been resent by an operator. A resent timer still has the Error of its last attempt.
 func isMovable(e timer.Entry) bool { return isWaiting(e) && e.Error == "" }
 
-// isSuspended reports whether a timer's due time is infinite, which lists show as the year 9999.
-// Timers.MoveAll leaves such a timer alone.
-func isSuspended(e timer.Entry) bool { return e.Due.Year() == 9999 }
-
 func isWaiting(e timer.Entry) bool    { return e.Attempts == 0 }
 func isBeingSent(e timer.Entry) bool  { return e.Attempts > 0 && !e.Unsendable }
 func isUnsendable(e timer.Entry) bool { return e.Unsendable }

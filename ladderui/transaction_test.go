@@ -69,7 +69,7 @@ func TestTimersInMemoryNeedNoPool(t *testing.T) {
 			Timers: timers, Database: (*pgxpool.Pool)(nil),
 		})
 		require.NoError(t, err)
-		form := url.Values{"once": {"1"}, "count": {"0"}}
+		form := url.Values{"once": {"1"}, "tally": {"AAAAAAAAAAA"}}
 		request := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/"+prefixPath("a:", "cancel", ""), strings.NewReader(form.Encode()))
 		request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 		answer := httptest.NewRecorder()

@@ -106,7 +106,9 @@ func TestResentTimersCanBeCancelledButNotMoved(t *testing.T) {
 
 	s.schedule(destination, "pay:2")
 	s.exec(`UPDATE ladder.timers SET due = now() - interval '1 h'`)
-	_, form := s.fields(prefixPath("pay:", "move", "1h"), "")
-	require.Equal(t, "pay%3A2", form.Get("witness"), "only a timer that moves can show a second move")
+	path := prefixPath("pay:", "move", "1h")
+	move, otherTab := s.form(path, ""), s.form(path, "")
+	contains(t, move(), "Moved 1 timer")
+	contains(t, otherTab(), "nothing has changed")
 	contains(t, s.form("timers?search=pay:1", "cancel")(), "pay:1 is cancelled: its message will not be sent")
 }

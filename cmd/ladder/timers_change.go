@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
 	"github.com/alecthomas/kong"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/timer"
@@ -21,6 +23,8 @@ type timerSelection struct {
 	Key         *string `arg:"" optional:"" help:"The key of the timer."`
 	Prefix      *string `help:"In place of a key: all timers whose keys begin with this. End it with a separator, because order:4 also selects order:42." placeholder:"TEXT"`
 	noteFlag
+
+	tally string // identifies the timers that the prompt has counted; empty without a prompt
 }
 
 func (s *timerSelection) check() error {
@@ -46,11 +50,29 @@ func (s *timerSelection) countFunc(flags *ladderFlags) func(context.Context) (st
 	return func(ctx context.Context) (string, error) {
 		var n int
 		err := flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
-			n, err = timers.Count(ctx, db, s.Destination, *s.Prefix)
+			n, s.tally, err = inside.Of(timers).Tally(ctx, timers, db, s.Destination, *s.Prefix, math.MaxInt)
 			return err
 		})
 		return pluralize(n, "timer"), err
 	}
+}
+
+// changeCounted is like [ladderFlags.changeTimers], but fails if the callback would change a timer
+// that the prompt has not counted.
+func (s *timerSelection) changeCounted(ctx context.Context, flags *ladderFlags, do func(context.Context, *timer.Timers, timer.DB) error) error {
+	var isNotAsCounted bool
+	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) error {
+		if s.tally != "" {
+			timers = inside.Of(timers).WithTally(timers, s.tally)
+		}
+		err := do(ctx, timers, db)
+		isNotAsCounted = inside.Of(timers).IsNotAsCounted(err)
+		return err
+	})
+	if isNotAsCounted {
+		return fmt.Errorf("%w. Run the command again, or pass --yes to take all timers that have the prefix by then", err)
+	}
+	return err
 }
 
 // listByKey returns all timers with the key. At most one of them is still waiting. The others are
@@ -201,7 +223,7 @@ func (c *timersCancelCommand) cancelAll(ctx context.Context, flags *ladderFlags,
 		return err
 	}
 	var changes prefixChanges
-	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) error {
+	err := c.changeCounted(ctx, flags, func(ctx context.Context, timers *timer.Timers, db timer.DB) error {
 		_, retried, err := c.countUnsendable(ctx, timers, db)
 		if err != nil {
 			return err
@@ -323,7 +345,7 @@ func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, std
 		return err
 	}
 	var changes prefixChanges
-	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) error {
+	err := c.changeCounted(ctx, flags, func(ctx context.Context, timers *timer.Timers, db timer.DB) error {
 		unsendable, _, err := c.countUnsendable(ctx, timers, db)
 		if err != nil {
 			return err

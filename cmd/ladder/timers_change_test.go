@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/timer"
 )
 
 func TestTimersWithAPrefix(t *testing.T) {
@@ -178,4 +180,31 @@ CREATE CONSTRAINT TRIGGER pass AFTER DELETE ON ladder.timers INITIALLY DEFERRED 
 	})
 	assert.Equal(t, exitUnreachable, r.code)
 	assert.Contains(t, r.err, "(--timeout): the change may have taken effect, so check before you repeat it")
+}
+
+func TestAPromptChangesOnlyTheTimersThatItCounted(t *testing.T) {
+	t.Parallel()
+	for _, line := range []string{"cancel reminders --prefix trial:", "move reminders --prefix trial: --by 1h"} {
+		s := newTimerFixture(t)
+		arguments := strings.Fields(line)
+		confirmAfter := func(meanwhile func()) ran {
+			return answering(t, func() string { meanwhile(); return arguments[0] }, s.line(arguments...)...)
+		}
+		for _, key := range []string{"trial:1", "trial:2", "trial:3"} {
+			s.schedule(s.pool, key, time.Hour, "wrong")
+		}
+		var before []timer.Entry
+		r := confirmAfter(func() {
+			s.exec(`DELETE FROM ladder.timers WHERE key = 'trial:1'`)
+			s.schedule(s.pool, "trial:4", time.Hour, "good")
+			before = s.listed()
+		})
+		assert.Equal(t, exitFailed, r.code, r.err)
+		assert.Regexp(t, `(?s)3 timers.*since they were counted.*nothing has changed.*--yes`, r.err)
+		require.Equal(t, before, s.listed())
+
+		r = confirmAfter(func() { s.exec(`DELETE FROM ladder.timers WHERE key = 'trial:2'`) })
+		assert.Equal(t, exitOK, r.code, r.err)
+		assert.Contains(t, r.out, " 2 timers")
+	}
 }
