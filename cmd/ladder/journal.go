@@ -33,7 +33,7 @@ type noteFilterFlags struct {
 }
 
 type rowsFlag struct {
-	Most int `aliases:"limit" help:"The most rows to list. With -o csv, the default is all." default:"100"`
+	Most int `aliases:"limit" help:"The most rows to list. With -o json or -o csv, the default is all." default:"100"`
 }
 
 // A journalRequest holds the arguments and flags that select notes from the journal.

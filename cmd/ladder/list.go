@@ -20,17 +20,17 @@ type listFlags struct {
 }
 
 type mostFlag struct {
-	Most int `aliases:"limit" help:"The most messages to list. With -o csv, the default is all." default:"20"`
+	Most int `aliases:"limit" help:"The most messages to list. With -o json or -o csv, the default is all." default:"20"`
 }
 
-// rowLimit validates the value of --most and returns the maximum number of rows. CSV has no limit
-// unless the command line sets --most.
+// rowLimit validates the value of --most and returns the maximum number of rows. JSON and CSV have
+// no limit unless the command line sets --most.
 func rowLimit(limit int, flags *ladderFlags, parsed *kong.Context) (int, error) {
 	if limit < 1 {
 		return 0, fmt.Errorf("%w: --most %d: must be at least 1", errUsage, limit)
 	}
 	setsMost := func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == "most" }
-	if flags.wantsCSV() && !slices.ContainsFunc(parsed.Path, setsMost) {
+	if flags.isForProgram() && !slices.ContainsFunc(parsed.Path, setsMost) {
 		return math.MaxInt, nil
 	}
 	return limit, nil

@@ -27,7 +27,7 @@ type timersSchedulesCommand struct {
 	Prefix      string  `help:"Only schedules whose keys begin with this."`
 	Search      *string `help:"Only schedules whose keys contain this text. Letter case does not matter." placeholder:"TEXT"`
 	Stopped     bool    `help:"Only schedules that are paused or overdue."`
-	Most        int     `help:"The most schedules to list. With -o csv, the default is all." default:"100" aliases:"limit"`
+	Most        int     `help:"The most schedules to list. With -o json or -o csv, the default is all." default:"100" aliases:"limit"`
 }
 
 func (timersSchedulesCommand) Help() string {

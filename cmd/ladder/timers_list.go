@@ -29,7 +29,7 @@ type timersListCommand struct {
 	Since       []string `sep:"none" help:"Only timers that are due at this time or later: \"2026-12-24 09:00\" or 09:00 (today) in this machine's zone, now, or 2h for two hours from now." placeholder:"TIME"`
 	Until       []string `sep:"none" help:"Only timers that are due before this time. A date alone includes that day." placeholder:"TIME"`
 	Unsendable  bool     `help:"Only timers that relays have given up on. Without a destination, those of all destinations."`
-	Most        int      `help:"The most timers to list. With -o csv, the default is all." default:"100" aliases:"limit"`
+	Most        int      `help:"The most timers to list. With -o json or -o csv, the default is all." default:"100" aliases:"limit"`
 }
 
 func (timersListCommand) Help() string {
@@ -179,16 +179,16 @@ func (c *timersListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 }
 
 func listDestinations(ctx context.Context, flags *ladderFlags, stdio streams) error {
-	destinations, err := timerDestinations(ctx, flags, stdio)
+	destinations, lacksSome, err := timerDestinations(ctx, flags, stdio)
 	switch {
 	case err != nil:
 		return err
 	case flags.wantsJSON():
-		return writeJSON(stdio.out, destinations)
+		return cmp.Or(writeJSON(stdio.out, destinations), flags.failIfIncomplete(lacksSome))
 	case flags.wantsCSV():
 		record := func(d string) []string { return []string{d} }
 		writer := sheet.New(unescaped(stdio.out), []string{"destination"}, record)
-		return sheet.WriteAll(writer, slices.Values(destinations))
+		return cmp.Or(sheet.WriteAll(writer, slices.Values(destinations)), flags.failIfIncomplete(lacksSome))
 	case len(destinations) == 0:
 		_, err = fmt.Fprintln(stdio.out, "There are no timers.")
 		return err

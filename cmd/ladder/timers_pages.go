@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -37,8 +38,10 @@ type pagedList[E, Row any] struct {
 
 func (l pagedList[E, Row]) run(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	destinations := []string{l.destination}
+	isIncomplete := false
 	if l.destination == "" {
-		all, err := timerDestinations(ctx, flags, stdio)
+		all, lacksSome, err := timerDestinations(ctx, flags, stdio)
+		isIncomplete = lacksSome
 		if err != nil {
 			return err
 		}
@@ -49,7 +52,8 @@ func (l pagedList[E, Row]) run(ctx context.Context, flags *ladderFlags, stdio st
 			destinations = []string{"any"}
 		}
 	}
-	return l.show(stdio, func(yield func(Row) bool) (bool, error) { return l.read(ctx, flags, destinations, yield) })
+	err := l.show(stdio, func(yield func(Row) bool) (bool, error) { return l.read(ctx, flags, destinations, yield) })
+	return cmp.Or(err, flags.failIfIncomplete(isIncomplete))
 }
 
 // show prints the rows from the read function, and tells the user if --most has cut the list.
@@ -130,7 +134,7 @@ func (l pagedList[E, Row]) nextPage(ctx context.Context, timers *timer.Timers, d
 
 // timerDestinations returns the destinations that have timers or schedules, and tells the user
 // which ones it leaves out.
-func timerDestinations(ctx context.Context, flags *ladderFlags, stdio streams) (destinations []string, err error) {
+func timerDestinations(ctx context.Context, flags *ladderFlags, stdio streams) (destinations []string, lacksSome bool, err error) {
 	var invalid []string
 	err = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
 		destinations, invalid, err = inside.Of(timers).Destinations(ctx, timers, db)
@@ -140,10 +144,12 @@ func timerDestinations(ctx context.Context, flags *ladderFlags, stdio streams) (
 		printProse(stdio.err, fmt.Sprintf("This list leaves out the timers and schedules with an invalid destination, such as %.300q. "+
 			"Relays can't send them, so correct or delete them by SQL.", invalid[0]))
 	}
-	if all := slices.Concat(destinations, invalid); len(all) >= maxDestinations {
+	all := slices.Concat(destinations, invalid)
+	isCut := len(all) >= maxDestinations
+	if isCut {
 		printProse(stdio.err, fmt.Sprintf("This list covers only the first %d destinations, up to %q. Name a later one to list it.", len(all), slices.Max(all)))
 	}
-	return destinations, err
+	return destinations, isCut || len(invalid) > 0, err
 }
 
 func errorCell(failure string) cell {

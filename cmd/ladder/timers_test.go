@@ -261,3 +261,22 @@ func TestANegativeOutcomeDoesNotHideAnErrorOfItsOutput(t *testing.T) {
 	require.NotErrorIs(t, err, errReported)
 	assert.Equal(t, exitFailed, exitCode(err))
 }
+
+func TestJSONHasAllTimersAndSchedules(t *testing.T) {
+	t.Parallel()
+	s := newTimerFixture(t)
+	s.exec(`INSERT INTO ladder.timers SELECT 'reminders', 'trial:' || n, now() + interval '1 h', gen_random_uuid(), '', '{}', '' FROM generate_series(1, 101) n`)
+	assert.Len(t, s.listed(), 101)
+	assert.Len(t, s.listed("--until", "2h"), 101)
+	assert.Len(t, s.listed("--most", "7"), 7)
+
+	s.repeat("reminders", "daily")
+	assert.Equal(t, exitOK, s.do("schedules", "-o", "json").code)
+	s.exec(`INSERT INTO ladder.timers SELECT 'other-' || n, 'a', now(), gen_random_uuid(), '', '{}', '' FROM generate_series(1, $1::int) n`, maxDestinations)
+	for _, line := range []string{"list -o json", "list -o csv", "schedules -o json"} {
+		r := s.do(strings.Fields(line)...)
+		assert.Equal(t, exitNegative, r.code, line)
+		assert.Contains(t, r.err, "only the first 1000 destinations", line)
+	}
+	assert.Equal(t, exitOK, s.do("list").code, "a person reads the notice")
+}
