@@ -78,7 +78,7 @@ func (o *Operator) checkReadable(ctx context.Context, conn *session.Session, que
 	return nil, fmt.Errorf("%w: %s has %s: %s, and try again", ErrDelayedRetry, queue, snapshot.DelayedRetryType, advice)
 }
 
-// checkReadableWithoutAPI returns an error if reading the queue could count towards a delivery limit.
+// checkReadableWithoutAPI returns an error if a read could count towards a delivery limit.
 func (o *Operator) checkReadableWithoutAPI(conn *session.Session, queue string) error {
 	isClassic := o.client.OwnsQueue(queue) && o.client.Ladder.Config().QueueType == ladder.Classic
 	if isClassic || version.NackSkipsDeliveryLimit(conn.Version()) {
