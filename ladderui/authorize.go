@@ -15,9 +15,6 @@ import (
 // allowsPage asks Authorize whether the user of a request may load another page. The address is
 // relative, as in a link. A route calls allowsPage before it shows another page's data.
 func (h *handler) allowsPage(r *request, address string) bool {
-	if h.Authorize == nil {
-		return true
-	}
 	name, query, _ := strings.Cut(address, "?")
 	requestedPath, _, _ := strings.Cut(r.RequestURI, "?")
 	page := r.Clone(r.Context())

@@ -34,15 +34,13 @@ func (h *handler) showFind(r *request) (_ any, err error) {
 		Text:        page.Text,
 		Timeout:     findTimeout,
 		ReadJournal: h.readJournal,
+		Permit:      h.permitSearch(r, strings.TrimSpace(page.Text)),
 		LockQueue: func(ctx context.Context, queue string) (func(), error) {
 			return h.lockMessages(ctx, queue, findLockTimeout)
 		},
 		Progress: func(done, total int) {
 			r.writeProgress(fmt.Sprintf("Searched %s of %s.", humanize.Number(done), humanize.Count(total, "place")))
 		},
-	}
-	if h.Authorize != nil {
-		search.Permit = h.permitSearch(r, strings.TrimSpace(page.Text))
 	}
 	if h.Timers != nil {
 		search.SearchTimers = func(ctx context.Context, text string) ([]timersearch.Table, error) {

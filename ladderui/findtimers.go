@@ -14,7 +14,7 @@ import (
 
 var errDatabaseInUse = errors.New("other searches are reading the database: try again when they have finished")
 
-// searchTimers is the database's part of the page "find". permit can be nil.
+// searchTimers is the database's part of the page "find".
 func (h *handler) searchTimers(ctx context.Context, text string, permit permitFunc) ([]timersearch.Table, error) {
 	scope, gaps, err := h.permittedTimers(ctx, permit)
 	if err != nil {
@@ -54,9 +54,6 @@ func (h *handler) readForSearch(ctx context.Context, read func(context.Context) 
 // without a destination shows all of them, so permittedTimers asks about single destinations only
 // if that list is refused.
 func (h *handler) permittedTimers(ctx context.Context, permit permitFunc) (scope timersearch.Scope, gaps []timersearch.Table, err error) {
-	if permit == nil {
-		return nil, nil, nil
-	}
 	timersRefusal := permit(overview.Place{Kind: overview.Timers})
 	schedulesRefusal := permit(overview.Place{Kind: overview.Schedules})
 	if timersRefusal == nil && schedulesRefusal == nil {

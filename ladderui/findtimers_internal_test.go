@@ -21,7 +21,7 @@ func TestAFindStopsWaitingForTheDatabase(t *testing.T) {
 		h := new(handler)
 		unlock, _ := h.taskLocks.tryLock("find")
 		defer unlock()
-		_, err := h.searchTimers(t.Context(), "ada", nil)
+		_, err := h.searchTimers(t.Context(), "ada", func(overview.Place) error { return nil })
 		require.ErrorIs(t, err, errDatabaseInUse)
 	})
 }

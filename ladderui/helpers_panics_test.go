@@ -53,6 +53,9 @@ func newLoggedHandler(t *testing.T, config Config) (*handler, *logBuffer) {
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(t, err)
 	config.ReadOnly = true
+	if config.Authorize == nil {
+		config.Authorize = func(*http.Request) bool { return true }
+	}
 	config.Operator, err = ops.New(ops.Config{Ladder: l, Connection: rabbit})
 	require.NoError(t, err)
 	t.Cleanup(config.Operator.Close)

@@ -113,7 +113,7 @@ func lifeOfAQueue(t *testing.T, queue, declaredBy string) {
 	o, err := ops.New(ops.Config{Ladder: l, Connection: brokertest.Steered(&ladder.Connection{URLs: []string{address}}), ManagementURL: broker.ManagementURL()})
 	require.NoError(t, err)
 	defer o.Close()
-	page, err := ladderui.New(ladderui.Config{Operator: o, ReadOnly: true})
+	page, err := ladderui.New(ladderui.Config{Operator: o, Authorize: func(*http.Request) bool { return true }, ReadOnly: true})
 	require.NoError(t, err)
 	answer := httptest.NewRecorder()
 	page.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/", http.NoBody))

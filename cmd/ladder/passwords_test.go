@@ -39,7 +39,7 @@ func TestThePageShowsNoPassword(t *testing.T) {
 	o, err := ops.New(ops.Config{Ladder: l, Connection: offline(&ladder.Connection{URLs: []string{"amqp://user:p@xsecret/xsecret@127.0.0.1"}})})
 	require.NoError(t, err)
 	defer o.Close()
-	page, err := ladderui.New(ladderui.Config{Operator: o, ReadOnly: true})
+	page, err := ladderui.New(ladderui.Config{Operator: o, Authorize: func(*http.Request) bool { return true }, ReadOnly: true})
 	require.NoError(t, err)
 	answer := httptest.NewRecorder()
 	page.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", http.NoBody))
