@@ -3,6 +3,7 @@ package ladderui_test
 import (
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"path"
 	"slices"
 	"strings"
@@ -78,5 +79,43 @@ func TestPagesWithoutBodies(t *testing.T) {
 		status, text := s.ask(http.MethodGet, address, nil)
 		assert.Equal(t, http.StatusOK, status, address)
 		assert.NotContains(t, text, "confidential", address)
+	}
+}
+
+// Only the page "message" and the download show headers.
+func TestNoSearchConfirmsAHiddenHeader(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, func(c *ladderui.Config) { c.Authorize = allowPages("messages", "confirm", "find") })
+	s.store(queue, 1, func(_ int, m *amqp.Publishing) { m.Headers["token"] = "confidential" })
+	assert.NotContains(t, s.await("messages?queue=mailer.failed&search=+", "id-0"), "confidential")
+	searches := []string{
+		"messages?queue=mailer.failed&search=confidential",
+		"messages?queue=mailer.failed&except=confidential",
+		"confirm?queue=mailer.failed&do=drop&search=confidential",
+	}
+	for _, address := range searches {
+		status, text := s.ask(http.MethodGet, address, nil)
+		assert.Equal(t, http.StatusForbidden, status, address)
+		contains(t, plainly(text), `does not allow you the page "message"`)
+	}
+	status, _ := s.ask(http.MethodPost, "confirm?queue=mailer.failed&do=drop", url.Values{"search": {"confidential"}})
+	assert.Equal(t, http.StatusForbidden, status)
+	contains(t, plainly(s.get("find?text=confidential")), "Nothing was found, but", `does not allow you the page "message"`)
+
+	s.serve(s.operator, func(c *ladderui.Config) { c.Authorize = allowPages("messages", "message", "confirm", "find") })
+	for _, address := range searches {
+		status, _ := s.ask(http.MethodGet, address, nil)
+		assert.Equal(t, http.StatusOK, status, address)
+	}
+	contains(t, s.get("find?text=confidential"), "1 failed in mailer")
+}
+
+func TestAListOfTimersConfirmsNoKeyOfAnotherDestination(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.schedule("reminders", "ada:trial")
+	s.schedule("dunning", "ada:debt") // due later
+	for _, key := range []string{"ada:debt", "bob:debt"} {
+		contains(t, s.get("timers?destination=reminders&from=dunning&after="+key), "ada:trial")
 	}
 }

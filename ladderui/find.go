@@ -83,7 +83,12 @@ func (p *findPage) MessageLink(place overview.Place) template.URL {
 	if !isListed || place.Limited || place.Matches != 1 {
 		return ""
 	}
-	return pageURL("message", "queue", place.Name, "search", p.Answer.Text)
+	return matchURL(place.Name, p.Answer.Text)
+}
+
+// matchURL returns the URL of the page of a queue's message that has the text.
+func matchURL(queue, text string) template.URL {
+	return pageURL("message", "queue", queue, "search", text)
 }
 
 // KeyLink returns the URL of the timer or schedule with exactly this key.

@@ -248,6 +248,40 @@ func TestFindSearchesOnlyAllowedTimers(t *testing.T) {
 	assert.NotContains(t, s.findAs(only("only", "mine"), "text=ada&only=mine"), "ada:")
 }
 
+func TestFindConfirmsNoHiddenTextOfASchedule(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	for _, to := range []string{"reports", "dunning"} {
+		_, err := s.timers.Repeat(testwait.Context(t), s.pool, timer.Recurring{
+			Destination: to,
+			Key:         "weekly-" + to,
+			Cron:        "@weekly",
+			Headers:     map[string]string{"token": "ada-token"},
+			Body:        []byte("ada@example.com"),
+		})
+		require.NoError(t, err)
+	}
+	const gap = `schedules: bodies and headers were not searched, because Authorize does not allow you the page "timers"`
+	schedules := allowPages("schedules")
+	alsoSomeTimers := func(r *http.Request) bool { return schedules(r) || only("destination", "reports")(r) }
+	contains(t, s.findAs(schedules, "text=weekly"), "weekly-reports", "weekly-dunning")
+
+	noMatch := s.findAs(schedules, "text=bob")
+	contains(t, noMatch, "Nothing was found, but", gap)
+	assert.NotContains(t, noMatch, "No match")
+	for _, query := range []string{"text=ada@example.com", "text=ada-token"} {
+		assert.Equal(t, noMatch, s.findAs(schedules, query))
+
+		answer := s.findAs(alsoSomeTimers, query)
+		contains(t, answer, "weekly-reports", gap+" for some destinations")
+		assert.NotContains(t, answer, "dunning")
+
+		answer = s.findAs(allowPages("schedules", "timers"), query)
+		contains(t, answer, "weekly-reports", "weekly-dunning")
+		assert.NotContains(t, answer, gap)
+	}
+}
+
 func TestFindAsksAboutNoNameOfAnAllowedList(t *testing.T) {
 	t.Parallel()
 	s := newTimerSite(t)
@@ -275,7 +309,10 @@ func TestFindAsksAboutNoNameOfAnAllowedList(t *testing.T) {
 	}, "text=ada")
 	contains(t, answer, "ada:19", "20 notes in the history", "1 failed in billing")
 	parking := s.operator.Ladder().ParkingQueue()
-	want := []string{"messages billing.failed", "messages " + parking, "retrying ", "retrying ", "history ", "timers ", "schedules "}
+	want := []string{
+		"messages billing.failed", "message billing.failed", "messages " + parking, "message " + parking,
+		"retrying ", "retrying ", "history ", "timers ", "schedules ",
+	}
 	assert.ElementsMatch(t, want, asked)
 }
 

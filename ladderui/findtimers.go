@@ -31,7 +31,9 @@ func (h *handler) searchTimers(ctx context.Context, text string, permit permitFu
 	// The answer would say of a table without rows that all of it lacks the text.
 	tables = slices.DeleteFunc(tables, func(table timersearch.Table) bool {
 		_, isLimited := scope[table.Name]
-		return isLimited && len(table.Rows) == 0 && table.Err == nil
+		hasGap := slices.ContainsFunc(gaps, func(gap timersearch.Table) bool { return gap.Name == table.Name })
+		isPartial := isLimited || hasGap
+		return isPartial && len(table.Rows) == 0 && table.Err == nil
 	})
 	return append(tables, gaps...), nil
 }
@@ -68,15 +70,21 @@ func (h *handler) permittedTimers(ctx context.Context, permit permitFunc) (scope
 		return nil, nil, err
 	}
 	scope = timersearch.Scope{}
+	var timersGap error
 	if timersRefusal != nil {
-		allowed, gap := allowedDestinations(overview.Timers, destinations, permit, timersRefusal)
+		var allowed []string
+		allowed, timersGap = allowedDestinations(overview.Timers, destinations, permit, timersRefusal)
 		scope[timersearch.Timers] = allowed
 		scope[timersearch.Outbox] = allowed // the lists of timers include the outbox
-		gaps = append(gaps, timersearch.Table{Name: timersearch.Timers, Err: gap})
+		gaps = append(gaps, timersearch.Table{Name: timersearch.Timers, Err: timersGap})
 	}
 	if schedulesRefusal != nil {
 		allowed, gap := allowedDestinations(overview.Schedules, destinations, permit, schedulesRefusal)
 		scope[timersearch.Schedules] = allowed
+		gaps = append(gaps, timersearch.Table{Name: timersearch.Schedules, Err: gap})
+	}
+	if scope.HidesContentOfSchedules() {
+		gap := fmt.Errorf("bodies and headers were %w", timersGap)
 		gaps = append(gaps, timersearch.Table{Name: timersearch.Schedules, Err: gap})
 	}
 	return scope, gaps, nil

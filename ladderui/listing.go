@@ -27,6 +27,9 @@ type listing struct {
 
 func newListing(r *request, page string) listing {
 	query := r.URL.Query() // not r.Form, where the "destination" of a POST body would override the list's filter
+	if only := query.Get("destination"); only != "" && query.Get("from") != only {
+		query.Del("from") // where the list begins would tell whether another destination has the key
+	}
 	return listing{
 		Unsendable:       page == "timers" && isOn(query.Get("unsendable")),
 		Stopped:          page == "schedules" && isOn(query.Get("stopped")),

@@ -2,7 +2,10 @@
 // searches, and package overview presents the result. Neither can import the other.
 package timersearch
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // The names of the tables, as users know them.
 const (
@@ -12,8 +15,19 @@ const (
 )
 
 // A Scope maps the names of tables to the only destinations that are searched in them. A table that
-// the Scope lacks is searched whole.
+// the Scope lacks is searched whole. A schedule's body and headers are those of its timers, so
+// they are searched only if the destination is also in the scope of [Timers].
 type Scope map[string][]string
+
+// HidesContentOfSchedules reports whether only the keys of some schedules are searched.
+func (s Scope) HidesContentOfSchedules() bool {
+	timers, areTimersLimited := s[Timers]
+	schedules, areSchedulesLimited := s[Schedules]
+	if !areTimersLimited || !areSchedulesLimited {
+		return areTimersLimited
+	}
+	return slices.ContainsFunc(schedules, func(destination string) bool { return !slices.Contains(timers, destination) })
+}
 
 // A Table has the matches in one table.
 type Table struct {
