@@ -116,9 +116,12 @@ func (all reasonSet) addAttempts(failures []ops.Failures) {
 }
 
 // addFailed adds the groups found in failed queues. Each group is listed under the consumer's queue
-// if that queue is known, and otherwise under the failed queue.
+// if the broker or the journal knows that queue, and otherwise under the failed queue.
 func (all reasonSet) addFailed(failed map[string][]Group, queues []ops.ConsumerQueue) {
 	owners := map[string]string{}
+	for _, r := range all { // the journal also knows deleted queues
+		owners[ladder.FailedQueue(r.Queue)] = r.Queue
+	}
 	for _, q := range queues {
 		owners[ladder.FailedQueue(q.Queue)] = q.Queue
 	}
