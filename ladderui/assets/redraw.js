@@ -88,7 +88,7 @@ function redrawText(node, text) {
 const maxIgnoredAnswers = 12;
 function knowsMore(part, fresh) {
   const hasReadLater = Number(part.dataset.read) > Number(fresh.dataset.read);
-  const showsWhatWasRead = (node) => node.id !== "findings" || node.querySelector("[data-inspected]");
+  const showsWhatWasRead = (node) => !node.matches(".findings") || node.querySelector("[data-inspected]");
   const ignored = Number(part.dataset.ignored ?? 0);
   if (!hasReadLater || ![part, fresh].some(showsWhatWasRead) || ignored === maxIgnoredAnswers) return false;
   part.dataset.ignored = ignored + 1; // redrawNode removes it with the next accepted answer

@@ -37,7 +37,7 @@ function describeForeignAnswer({ ok, status }) {
 let lostFindingNotice = "";
 
 function show(fresh) {
-  const inspectedAt = Number(document.querySelector("#findings:has([data-inspected])")?.dataset.read);
+  const inspectedAt = Number(document.querySelector(".findings:has([data-inspected])")?.dataset.read);
   localize(fresh);
   const parts = isRenewedWhole() ? "main, header [data-live]" : "[data-live]";
   for (const part of fresh.querySelectorAll(parts)) {
