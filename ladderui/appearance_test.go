@@ -182,3 +182,53 @@ func TestListsTellIdentifiersApart(t *testing.T) {
 		}
 	}
 }
+
+// storeOrder stores a failed message with a UUID and a JSON body.
+func (s *site) storeOrder(reason string) {
+	s.Helper()
+	s.store(queue, 1, func(_ int, m *amqp.Publishing) {
+		m.MessageId = "0198c5f2-7b1e-7c3a-9d4f-2a6b8e0c1d35"
+		m.Headers[ladder.HeaderFailureReason] = reason
+		m.Body = []byte(`{"order":10482,"customer":"ada@example.com","template":"welcome","locale":"en-GB","coupon":"WINTER"}`)
+	})
+}
+
+// visibleBody returns the part of the first row's body that is not cut off.
+const visibleBody = `(() => {
+	const cell = document.querySelector(".messages .body");
+	const box = cell.getBoundingClientRect();
+	const range = new Range();
+	return [...cell.textContent].filter((_, i) => {
+		range.setStart(cell.firstChild, i);
+		range.setEnd(cell.firstChild, i + 1);
+		const { right, bottom, height } = range.getBoundingClientRect();
+		return height > 0 && right <= box.right && bottom <= box.bottom;
+	}).join("");
+})()`
+
+func TestTheFailedListGivesTheBodyRoom(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	const refused, full = "smtp: connection refused", "the mailbox is full"
+	check := func(reasons int) {
+		page := s.open("messages?queue=mailer.failed", true)
+		for _, width := range []int64{1280, 390} {
+			page.do(chromedp.EmulateViewport(width, 800))
+			rows := eval[string](page, `document.querySelector(".messages").innerText`)
+			assert.Contains(t, rows, destination, width)
+			assert.Equal(t, reasons, strings.Count(rows, refused)+strings.Count(rows, full), width)
+			assert.Contains(t, eval[string](page, visibleBody), `"customer": "ada@example.com", "template": "welcome"`, width)
+			assert.Equal(t, 1, eval[int](page, `(() => {
+				const range = new Range();
+				range.selectNodeContents(document.querySelector(".messages .id a"));
+				return range.getClientRects().length;
+			})()`), "the lines of a UUID at %d", width)
+		}
+		page.sees(refused)
+	}
+	s.storeOrder(refused)
+	s.storeOrder(refused)
+	check(0)
+	s.storeOrder(full)
+	check(3)
+}
