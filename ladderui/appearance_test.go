@@ -232,3 +232,23 @@ func TestTheFailedListGivesTheBodyRoom(t *testing.T) {
 	s.storeOrder(full)
 	check(3)
 }
+
+// clippedHints finds the placeholders that are wider than their fields.
+const clippedHints = `[...document.querySelectorAll("main input[placeholder]")].filter((field) => {
+	field.value = field.placeholder;
+	return field.scrollWidth > field.clientWidth;
+}).map((field) => field.placeholder)`
+
+func TestTheHintsOfFiltersAreWhole(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	s.site = newSite(t, nil)
+	s.restart(s.pool)
+	for _, path := range []string{"messages?queue=mailer.failed", "timers"} {
+		page := s.open(path, true)
+		for _, width := range []int64{1280, 1024, 390} {
+			page.do(chromedp.EmulateViewport(width, 800))
+			assert.Empty(t, eval[[]string](page, clippedHints), "%s at %d", path, width)
+		}
+	}
+}
