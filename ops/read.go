@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
@@ -237,6 +240,7 @@ func (o *Operator) readQueue(ctx context.Context, queue string, opts readOptions
 			Queue:           queue,
 			Limit:           opts.maxMessages,
 			Poll:            o.useBasicGet,
+			IsClassic:       sync.OnceValue(func() bool { return o.isClassic(ctx, s, queue) }),
 			Done:            opts.shouldStop,
 			OnlyDueMessages: queue != o.client.Ladder.StoppedQueue(),
 		}
@@ -261,4 +265,19 @@ func (o *Operator) readQueue(ctx context.Context, queue string, opts readOptions
 		}
 		return back, o.explainReadError(ctx, queue, err)
 	})
+}
+
+// isClassic reports whether a queue is known to be a classic one. It prefers the management API,
+// because asking over AMQP leaves an error in the broker's log, and fails for a very long name.
+func (o *Operator) isClassic(ctx context.Context, s *session.Session, queue string) bool {
+	if o.client.Management != nil {
+		const maxWait = 2 * time.Second // other readers can't see the messages meanwhile
+		asking, cancel := context.WithTimeout(ctx, maxWait)
+		defer cancel()
+		if q, err := o.client.Management.Queue(asking, o.client.VHost, queue); err == nil {
+			return q.Type == string(ladder.Classic)
+		}
+	}
+	_, classic := declare.TypeOf(ctx, s, queue)
+	return classic
 }

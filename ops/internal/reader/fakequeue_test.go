@@ -32,6 +32,8 @@ const (
 // explicitZero is the fakeMessage.priority of a message with the priority 0, since 0 means none.
 const explicitZero = 255
 
+func (k queueKind) isClassic() bool { return k == classic }
+
 func (k queueKind) version() string {
 	if k == quorumOf43 {
 		return "4.3.6"
@@ -68,6 +70,8 @@ type fakeQueue struct {
 	unacked        map[uint64]*fakeMessage
 	otherConsumers uint32
 	published      int
+	received       map[protocol.Method]int // the reader's frames
+	merges         int                     // a classic queue walks through its messages for each consumer in each nack
 	lastTag        uint64
 	qos            int             // the prefetch count of later consumers
 	prefetch       int             // that of the newest consumer
@@ -83,6 +87,7 @@ type fakeMessage struct {
 	timeHeader  string // names the header that has the time; "" means no header
 	time        time.Time
 	redelivered bool
+	consumer    string // the tag of its last delivery, or "" after basic.get
 }
 
 type fakeReply struct {
@@ -97,6 +102,7 @@ func (q *fakeQueue) update(change func()) {
 	change()
 	for q.consumer != "" && len(q.window) < q.prefetch && len(q.ready) > 0 {
 		m := q.deliver()
+		m.consumer = q.consumer
 		q.window[q.lastTag] = true
 		q.sendMessage(m, protocol.Encode(protocol.BasicDeliver, q.consumer, q.lastTag, m.redelivered, "", ""))
 	}
@@ -143,13 +149,20 @@ func (q *fakeQueue) settle(d protocol.Decoder) {
 	if options.Has(protocol.SettleMultiple) {
 		tags = slices.DeleteFunc(slices.Sorted(maps.Keys(q.unacked)), func(tag uint64) bool { return tag > last })
 	}
+	requeuedFrom := map[string]bool{}
 	for _, tag := range tags {
+		m := q.unacked[tag]
+		if m.consumer == q.consumer && !q.window[tag] {
+			q.prefetch++ // the credit goes to a later consumer with the same tag
+		}
 		if options.Has(protocol.NackRequeue) {
-			q.requeue(q.unacked[tag])
+			requeuedFrom[m.consumer] = true
+			q.requeue(m)
 		}
 		delete(q.unacked, tag)
 		delete(q.window, tag)
 	}
+	q.merges += len(requeuedFrom)
 }
 
 // open returns the queue's only session, which ends with the test.
@@ -175,6 +188,7 @@ func (q *fakeQueue) dial(context.Context, string, string) (net.Conn, error) {
 	const maxReplies = 1024 // more than a reader prefetches, so that nothing blocks with the lock
 	near, far := net.Pipe()
 	q.unacked = map[uint64]*fakeMessage{}
+	q.received = map[protocol.Method]int{}
 	q.replies = make(chan fakeReply, maxReplies)
 	q.serving.Go(func() { q.read(far) })
 	q.serving.Go(func() { q.write(far) })
@@ -210,7 +224,9 @@ func (q *fakeQueue) read(socket net.Conn) {
 }
 
 func (q *fakeQueue) answer(channel uint16, d protocol.Decoder) {
-	switch protocol.Method(d.Long()) {
+	method := protocol.Method(d.Long())
+	q.received[method]++
+	switch method {
 	case protocol.ConnectionStartOK:
 		q.send(channel, protocol.ConnectionTune, protocol.ChannelMax, protocol.FrameMax, protocol.NoHeartbeat)
 	case protocol.ConnectionOpen:
@@ -260,6 +276,7 @@ func (q *fakeQueue) get(channel uint16) {
 		return
 	}
 	m := q.deliver()
+	m.consumer = ""
 	q.sendMessage(m, protocol.Encode(protocol.BasicGetOK, q.lastTag, m.redelivered, "", "", uint32(len(q.ready))))
 }
 

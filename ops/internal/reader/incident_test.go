@@ -187,7 +187,7 @@ func (in incident) run(t *testing.T, random *rand.Rand) outcome {
 
 // read uses a reader as package ops does.
 func (p *play) read(ctx context.Context, s *session.Session) (incomplete bool, err error) {
-	r := &Reader{Session: s, Queue: "failed", Limit: p.Limit, OnlyDueMessages: true}
+	r := &Reader{Session: s, Queue: "failed", Limit: p.Limit, IsClassic: p.Queue.isClassic, OnlyDueMessages: true}
 	if p.Limit == 0 {
 		r.MaxWait = ContentionTimeout
 	}
