@@ -84,3 +84,11 @@ func (r *Reader) awaitLength(ctx context.Context, length, wanted int) (reached b
 	}
 	return false
 }
+
+// hasActiveRival reports whether a single active consumer explains why a prefetcher got nothing,
+// although basic.get finds messages. Each further prefetcher would wait in vain too. That concerns
+// only classic queues, because a quorum queue with a single active consumer refuses basic.get.
+func (r *Reader) hasActiveRival(ctx context.Context) bool {
+	state, _ := broker.Count(ctx, r.Session, r.Queue) // the next read reports a failure
+	return state.Consumers > 0 && r.IsClassic()
+}

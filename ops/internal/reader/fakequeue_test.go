@@ -61,6 +61,7 @@ type fakeQueue struct {
 	kind          queueKind
 	perMessage    time.Duration // how long a delivery takes
 	dropsRequeued bool
+	singleActive  bool // another consumer is the single active one, so the reader's get nothing
 	onDeliver     func(*fakeMessage)
 	onEmpty       func()         // called if a basic.get finds no message
 	serving       sync.WaitGroup // ends with the connection
@@ -100,7 +101,7 @@ func (q *fakeQueue) update(change func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	change()
-	for q.consumer != "" && len(q.window) < q.prefetch && len(q.ready) > 0 {
+	for q.consumer != "" && !q.singleActive && len(q.window) < q.prefetch && len(q.ready) > 0 {
 		m := q.deliver()
 		m.consumer = q.consumer
 		q.window[q.lastTag] = true

@@ -72,3 +72,17 @@ func TestOnlyAClassicQueueGetsItsMessagesBackWithOneNack(t *testing.T) {
 		})
 	}
 }
+
+func TestReaderSubscribesOnlyOnceBesideASingleActiveConsumer(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		q := newQuietQueue(classic)
+		q.singleActive = true
+		q.otherConsumers = 1
+		for range 100 {
+			q.publish(fakeMessage{})
+		}
+		replayAll(t, q, keepsAll)
+		assert.Equal(t, 1, q.received[protocol.BasicConsume])
+	})
+}
