@@ -33,9 +33,10 @@ type classifier struct {
 	// at least that far ahead.
 	clockLead time.Duration
 
-	republished map[uint64]bool    // by fingerprint
-	doubtful    []messageFacts     // the skipped messages that can be old after all
-	awaited     map[arrivalKey]int // how many of each reconsidered message are yet to come back
+	republished map[uint64]bool     // by fingerprint
+	doubtful    []messageFacts      // the skipped messages that can be old after all
+	awaited     map[arrivalKey]int  // how many of each reconsidered message are yet to come back
+	bystanders  map[arrivalKey]bool // the kept messages that were requeued with the reconsidered ones
 }
 
 // A verdict says whether a message is old, and why.
@@ -46,6 +47,10 @@ const (
 
 	unsuspected  verdict = iota // nothing suggests that the message is new
 	reconsidered                // the message was skipped, and has been requeued to fill a gap
+
+	// This message has been judged before.
+
+	bystander // the message was kept, and has only been requeued along with reconsidered ones
 
 	// These messages are certainly new.
 
@@ -81,6 +86,7 @@ func newClassifier(now time.Time, length, limit int, hasDefaultPriority bool) *c
 		remaining:          length,
 		republished:        map[uint64]bool{},
 		awaited:            map[arrivalKey]int{},
+		bystanders:         map[arrivalKey]bool{},
 	}
 	if c.limited {
 		c.remaining = min(length, limit)
@@ -90,6 +96,9 @@ func newClassifier(now time.Time, length, limit int, hasDefaultPriority bool) *c
 
 // classify judges the next message of the queue, and counts it.
 func (c *classifier) classify(m messageFacts, now time.Time) verdict {
+	if m.redelivered && c.bystanders[m.arrivalKey()] {
+		return bystander
+	}
 	v := c.judge(m, now)
 	c.clockLead = max(c.clockLead, m.lastEvent.Sub(now))
 	if v == reconsidered {

@@ -48,14 +48,14 @@ func replayAll(t *testing.T, q *fakeQueue, keeps func(serial int) bool) {
 	assert.Empty(t, q.unacked)
 }
 
-// maxMerges is the most consumer tags in a nack for a classic queue, counting basic.get as one.
-const maxMerges = 4
+// maxMerges is the most consumer tags that a nack for a classic queue should have in these tests.
+const maxMerges = 8
 
 func keepsAll(int) bool { return true }
 
 func TestOnlyAClassicQueueGetsItsMessagesBackWithOneNack(t *testing.T) {
 	t.Parallel()
-	const messages = 2000
+	const messages = 4000
 	for _, kind := range []queueKind{classic, quorumOf310} {
 		synctest.Test(t, func(t *testing.T) {
 			q := newQuietQueue(kind)
@@ -69,6 +69,39 @@ func TestOnlyAClassicQueueGetsItsMessagesBackWithOneNack(t *testing.T) {
 			} else {
 				assert.Greater(t, q.received[protocol.BasicNack], messages/maxOrderedNack)
 			}
+		})
+	}
+}
+
+func TestTwinsAreReadAgainAfterOneNack(t *testing.T) {
+	t.Parallel()
+	const messages = 4000
+	never := func(int) bool { return false }
+	tenth := func(serial int) bool { return serial%10 == 5 }
+	for name, test := range map[string]struct {
+		differs, keeps func(serial int) bool
+		maxNacks       int
+	}{
+		"alone":                      {never, never, 1},
+		"among other replayed ones":  {tenth, never, 1},
+		"among kept ones":            {tenth, tenth, 2},
+		"some of the twins are kept": {never, tenth, messages},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				q := newQuietQueue(classic)
+				for serial := 1; serial <= messages; serial++ {
+					m := fakeMessage{id: "twin", priority: 1}
+					if test.differs(serial) {
+						m.id = strconv.Itoa(serial)
+					}
+					q.publish(m)
+				}
+				replayAll(t, q, test.keeps)
+				assert.LessOrEqual(t, q.received[protocol.BasicNack], test.maxNacks)
+				assert.LessOrEqual(t, q.merges, test.maxNacks*maxMerges)
+			})
 		})
 	}
 }

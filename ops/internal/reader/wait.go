@@ -3,7 +3,6 @@ package reader
 import (
 	"context"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/await"
@@ -49,7 +48,8 @@ func (r *Reader) continueWaiting(ctx context.Context, w *oldMessageWait, isEmpty
 	}
 	if again := r.classifier.reconsider(timedOut); len(again) > 0 {
 		*w = newOldMessageWait()
-		return r.readAgain(ctx, again)
+		r.toReadAgain = again
+		return r.stopPrefetcher(ctx) // its count of kept messages would become wrong
 	}
 	if timedOut || r.classifier.reachedCount() {
 		r.ended = true
@@ -78,20 +78,4 @@ func (r *Reader) extendIfShrinking(ctx context.Context, w *oldMessageWait) (exte
 	}
 	*w = oldMessageWait{deadline: time.Now().Add(backlogInterval), backlog: state.Messages}
 	return true
-}
-
-// readAgain requeues skipped messages, so that the reader gets them a second time.
-func (r *Reader) readAgain(ctx context.Context, messages []messageFacts) error {
-	if err := r.stopPrefetcher(ctx); err != nil { // its count of kept messages would become wrong
-		return err
-	}
-	tags := map[uint64]bool{}
-	for _, m := range messages {
-		if err := r.Session.Channel.Nack(m.tag, false, true); err != nil {
-			return err
-		}
-		tags[m.tag] = true
-	}
-	r.unacked = slices.DeleteFunc(r.unacked, func(m unackedMessage) bool { return tags[m.tag] })
-	return nil
 }
