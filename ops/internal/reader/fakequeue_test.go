@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"maps"
 	"net"
@@ -88,7 +89,7 @@ type fakeMessage struct {
 	timeHeader  string // names the header that has the time; "" means no header
 	time        time.Time
 	redelivered bool
-	consumer    string // the tag of its last delivery, or "" after basic.get
+	consumer    string // the tag of its last delivery; each basic.get has its own
 }
 
 type fakeReply struct {
@@ -277,7 +278,7 @@ func (q *fakeQueue) get(channel uint16) {
 		return
 	}
 	m := q.deliver()
-	m.consumer = ""
+	m.consumer = fmt.Sprint("get ", q.lastTag)
 	q.sendMessage(m, protocol.Encode(protocol.BasicGetOK, q.lastTag, m.redelivered, "", "", uint32(len(q.ready))))
 }
 
