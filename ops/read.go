@@ -105,7 +105,11 @@ func (o *Operator) drop(
 	if strings.TrimSpace(note) == "" {
 		return result, fmt.Errorf("%w: note is empty: say why the messages are deleted", ladder.ErrInvalidConfig)
 	}
+	apiClock := o.measureAPIClock(ctx)
+	var hasMissed bool
 	err := o.readQueue(ctx, queue, opts, &result, func(r *reader.Reader) error {
+		r.OtherClock = apiClock
+		defer func() { hasMissed = r.HasMissed() }()
 		return r.Batches(ctx, func(batch []amqp.Delivery) error {
 			for _, raw := range batch {
 				destination, chosen, err := decide(raw)
@@ -135,7 +139,40 @@ func (o *Operator) drop(
 			return ctx.Err()
 		})
 	})
+	if err == nil && hasMissed && apiClock != 0 {
+		err = clocksDifferError(queue, apiClock)
+	}
 	return result, err
+}
+
+// maxDropClockDifference is how far the management API's clock may be from this machine's before a
+// drop doubts both.
+const maxDropClockDifference = 10 * time.Second
+
+// measureAPIClock returns how far the management API's clock is ahead of this machine's. It returns
+// 0 if that is within maxDropClockDifference, or unknown. Whether a queue may be read without the
+// API is for checkReadable to decide.
+func (o *Operator) measureAPIClock(ctx context.Context) time.Duration {
+	api := o.client.Management
+	if api == nil {
+		return 0
+	}
+	// The exact measurement takes a second, so a rough one comes first.
+	if now, err := api.Time(ctx); err != nil || time.Since(now).Abs() < maxDropClockDifference/2 {
+		return 0
+	}
+	behind, err := api.ClockDifference(ctx)
+	if err != nil || behind.Abs() <= maxDropClockDifference {
+		return 0
+	}
+	return -behind
+}
+
+func clocksDifferError(queue string, apiClock time.Duration) error {
+	now := time.Now().UTC()
+	return fmt.Errorf("ladder: stopped deleting from %s, because messages are missing, and new ones could be mistaken for them: "+
+		"this machine's clock shows %s, but the management API's shows %s: correct the wrong clock, and list the queue before you try again",
+		queue, now.Format(time.RFC3339), now.Add(apiClock).Format(time.RFC3339))
 }
 
 // withoutManagementAPI returns a copy of o that uses only AMQP, and so skips checkReadable. The

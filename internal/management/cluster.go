@@ -3,11 +3,8 @@ package management
 import (
 	"context"
 	"errors"
-	"fmt"
-	"math"
 	"net/http"
 	"net/url"
-	"time"
 )
 
 // An Overview describes the cluster.
@@ -57,31 +54,6 @@ type Node struct {
 func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
 	return get[[]Node](ctx, c, "/api/nodes?columns=name,running,uptime", needsMonitoring)
 }
-
-// ClockDifference returns how far this machine's clock is ahead of the broker's, accurate to half a
-// second. The broker's time comes from the Date header, which has whole seconds and is updated once
-// a second. ClockDifference therefore polls for about a second, and uses the freshest reading.
-func (c *Client) ClockDifference(ctx context.Context) (time.Duration, error) {
-	if err := c.ensureAccepted(ctx); err != nil {
-		return 0, err
-	}
-	least := time.Duration(math.MaxInt64)
-	for begin := time.Now(); time.Since(begin) < 1100*time.Millisecond; time.Sleep(100 * time.Millisecond) {
-		header, err := c.request(ctx, http.MethodGet, "/api/whoami", needsManagement, nil, nil)
-		if err != nil {
-			return 0, err
-		}
-		date, err := http.ParseTime(header.Get("Date"))
-		if err != nil {
-			return 0, fmt.Errorf("%w: the answers have no valid date: %w", ErrUnreachable, err)
-		}
-		least = min(least, time.Since(date))
-	}
-	return least - ClockAccuracy, nil
-}
-
-// ClockAccuracy is the most by which ClockDifference can be too low.
-const ClockAccuracy = time.Second / 2
 
 // Connections returns the names of a user's connections to a virtual host, on all nodes. A name has
 // the form "client:port -> broker:port". The list is up to date, even if statistics are off.

@@ -32,12 +32,23 @@ type classifier struct {
 	// clockLead is the farthest that a past event has seemed to be in the future, so some clock is
 	// at least that far ahead.
 	clockLead time.Duration
+	other     otherClock
 
 	republished map[uint64]bool     // by fingerprint
 	doubtful    []messageFacts      // the skipped messages that can be old after all
 	awaited     map[arrivalKey]int  // how many of each reconsidered message are yet to come back
 	bystanders  map[arrivalKey]bool // the kept messages that were requeued with the reconsidered ones
 }
+
+// An otherClock differs from the reader's, and can be the right one. It can make a message
+// doubtful, but never makes one old. The zero value stands for no such clock.
+type otherClock struct {
+	offset time.Duration // how far it is ahead of the reader's
+	lead   time.Duration // like classifier.clockLead, but by this clock
+}
+
+// otherClockAccuracy is how wrong otherClock.offset can be.
+const otherClockAccuracy = time.Second
 
 // A verdict says whether a message is old, and why.
 type verdict int
@@ -99,8 +110,10 @@ func (c *classifier) classify(m messageFacts, now time.Time) verdict {
 	if m.redelivered && c.bystanders[m.arrivalKey()] {
 		return bystander
 	}
+	m.lateByOtherClock = c.isLateByOtherClock(m, now)
 	v := c.judge(m, now)
 	c.clockLead = max(c.clockLead, m.lastEvent.Sub(now))
+	c.other.lead = max(c.other.lead, m.lastEvent.Sub(now.Add(c.other.offset)))
 	if v == reconsidered {
 		c.awaited[m.arrivalKey()]--
 	} else if !c.hasPriority(m) {
@@ -127,7 +140,7 @@ func (c *classifier) judge(m messageFacts, now time.Time) verdict {
 		return afterEmpty
 	case isLate && isRepublished:
 		return failedAgain
-	case isLate:
+	case isLate || m.lateByOtherClock:
 		return late
 	case isRepublished && c.canBeBack(m):
 		return lookalike
@@ -146,6 +159,12 @@ func (c *classifier) hasPriority(m messageFacts) bool {
 // isLate ignores a time far in the future, because that comes from a wrong clock.
 func (c *classifier) isLate(m messageFacts, now time.Time) bool {
 	return m.arrived.After(c.began) && m.arrived.Before(now.Add(clockTolerance))
+}
+
+func (c *classifier) isLateByOtherClock(m messageFacts, now time.Time) bool {
+	arrived := m.arrived.Add(-c.other.offset)
+	mayBeAfterStart := arrived.After(c.began.Add(-otherClockAccuracy))
+	return c.other.offset != 0 && mayBeAfterStart && arrived.Before(now.Add(clockTolerance))
 }
 
 // canBeBack reports whether a republished message can have come back as m. A message that cannot
@@ -199,7 +218,7 @@ func (c *classifier) reconsider(hasWaited bool) (again []messageFacts) {
 	slices.SortStableFunc(c.doubtful, func(a, b messageFacts) int { return a.arrived.Compare(b.arrived) })
 	earliest := c.doubtful[:min(len(c.doubtful), c.remaining)]
 	switch {
-	case len(earliest) == c.remaining && c.canBeOld(earliest[len(earliest)-1], hasWaited):
+	case len(earliest) == c.remaining && c.canBeOld(earliest, hasWaited):
 		again = earliest
 	case hasWaited: // some messages are gone, but that is no reason to leave the duplicates
 		again = slices.DeleteFunc(slices.Clone(earliest), func(m messageFacts) bool { return !c.isOldDuplicate(m) })
@@ -211,7 +230,7 @@ func (c *classifier) reconsider(hasWaited bool) (again []messageFacts) {
 }
 
 func (c *classifier) isOldDuplicate(m messageFacts) bool {
-	return c.republished[m.fingerprint] && !m.arrived.After(c.began)
+	return c.republished[m.fingerprint] && !m.arrived.After(c.began) && !m.lateByOtherClock
 }
 
 // passedOldMessages reports whether no old message can be waiting behind new ones.
@@ -222,14 +241,23 @@ func (c *classifier) passedOldMessages() bool {
 
 func (c *classifier) hasReconsidered() bool { return len(c.awaited) > 0 }
 
-// canBeOld reports whether a clock that is ahead explains why latest looks new. Otherwise a
-// colleague has probably removed the missing messages.
-func (c *classifier) canBeOld(latest messageFacts, hasWaited bool) bool {
+// canBeOld reports whether a clock that is ahead explains why messages look new. Otherwise a
+// colleague has probably removed the missing ones. The messages are sorted by their arrival.
+func (c *classifier) canBeOld(messages []messageFacts, hasWaited bool) bool {
+	latest := messages[len(messages)-1]
 	// If as many messages were skipped as are missing, probably none has arrived or left. The time
 	// of a stop is more reliable than that, because a stop compares its clock with the broker's.
-	addsUp := len(c.doubtful) == c.remaining && !latest.hasStopTime
+	if len(c.doubtful) == c.remaining && !latest.hasStopTime {
+		return true
+	}
+	var tolerance time.Duration
+	if hasWaited {
+		tolerance = clockTolerance
+	}
+	isNewByOtherClock := func(m messageFacts) bool {
+		neededLead := m.arrived.Sub(c.began.Add(c.other.offset - otherClockAccuracy))
+		return m.lateByOtherClock && neededLead > c.other.lead+tolerance
+	}
 	neededLead := latest.arrived.Sub(c.began)
-	leadIsProven := neededLead <= c.clockLead
-	leadIsTolerable := hasWaited && neededLead <= c.clockLead+clockTolerance
-	return addsUp || leadIsProven || leadIsTolerable
+	return neededLead <= c.clockLead+tolerance && !slices.ContainsFunc(messages, isNewByOtherClock)
 }

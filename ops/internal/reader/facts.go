@@ -25,6 +25,8 @@ type messageFacts struct {
 	// arrived is the earliest time at which the message can have entered the queue.
 	arrived     time.Time
 	hasStopTime bool
+
+	lateByOtherClock bool // set by the classifier
 }
 
 // factsOf describes a message. For onlyDue, see Reader.OnlyDueMessages.

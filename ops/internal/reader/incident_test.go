@@ -53,6 +53,7 @@ type incident struct {
 	Spread     time.Duration // they arrived within this time before the start
 	TimeHeader string        // the header with a message's time of arrival; "" means none
 	Skew       time.Duration // how far that time is ahead of the reader's clock
+	OtherClock time.Duration // see Reader.OtherClock
 	NotDue     bool          // the first message was parked a day before its due time
 	Priorities bool
 	Twins      bool // all messages are identical
@@ -106,10 +107,21 @@ func newIncident(r *rand.Rand) incident {
 			in.TimeHeader = ""
 		}
 	}
+	if in.Action == dropping && oneIn(r, 2) {
+		in.OtherClock = pick(r, time.Minute, -time.Minute)
+		if in.Skew.Abs() >= time.Minute {
+			in.OtherClock = in.Skew
+		}
+	}
 	return in
 }
 
 func (in incident) hasRightClock() bool { return in.Skew == 0 && in.TimeHeader != "" }
+
+// knowsRightClock reports whether the reader's clock or its other one agrees with the messages.
+func (in incident) knowsRightClock() bool {
+	return in.hasRightClock() || (in.Skew == in.OtherClock && in.TimeHeader != "")
+}
 
 // timeLimit is far more than any reader needs that does not wait for the end of the newcomers.
 func (in incident) timeLimit() time.Duration {
@@ -187,7 +199,14 @@ func (in incident) run(t *testing.T, random *rand.Rand) outcome {
 
 // read uses a reader as package ops does.
 func (p *play) read(ctx context.Context, s *session.Session) (incomplete bool, err error) {
-	r := &Reader{Session: s, Queue: "failed", Limit: p.Limit, IsClassic: p.Queue.isClassic, OnlyDueMessages: true}
+	r := &Reader{
+		Session:         s,
+		Queue:           "failed",
+		Limit:           p.Limit,
+		OnlyDueMessages: true,
+		IsClassic:       p.Queue.isClassic,
+		OtherClock:      p.OtherClock,
+	}
 	if p.Limit == 0 {
 		r.MaxWait = ContentionTimeout
 	}

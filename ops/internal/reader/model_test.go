@@ -35,10 +35,12 @@ func TestModel(t *testing.T) {
 func brokenPromise(in incident, o outcome) string {
 	inOrder := o.Taken == 0 && !in.Priorities && !in.Twins
 	// Only its time tells a newcomer from an old message that it has overtaken or replaced.
-	canTell := inOrder || in.hasRightClock()
+	canTell := inOrder || in.knowsRightClock()
 	// These newcomers look exactly like old messages from a clock that is ahead.
 	fillGap := o.Taken > 0 && o.Newcomers <= o.Missed
 	likeWrongClock := fillGap && (o.AddsUp || o.Early == o.Newcomers)
+	stopsForClocks := in.OtherClock != 0 && o.Incomplete
+	mayLeaveSome := isOutrun(in) || in.Colleague == expires || stopsForClocks
 	switch {
 	case o.Endless:
 		return "it does not end"
@@ -54,7 +56,7 @@ func brokenPromise(in incident, o outcome) string {
 		return "it takes a newcomer"
 	case o.Missed > o.Newcomers && !o.Incomplete:
 		return "it misses a message, and does not say so"
-	case o.Missed > o.Taken && in.hasRightClock() && !isOutrun(in) && in.Colleague != expires:
+	case o.Missed > o.Taken && in.hasRightClock() && !mayLeaveSome:
 		return "it leaves a message that nobody else has taken"
 	}
 	return ""
@@ -68,7 +70,11 @@ func mayFail(in incident) bool {
 	// An identical message from a clock that is ahead looks like one that has failed again.
 	doubtsTwins := in.Twins && in.Action == replaying && in.Skew > 0
 	doubtsNewcomers := hasNewcomers && !in.hasRightClock()
-	return in.Colleague != nobody || isOutrun(in) || doubtsStop || doubtsTwins || doubtsNewcomers
+	// By a wrong other clock, old messages can look like newcomers in place of removed ones.
+	otherClockIsWrong := in.OtherClock != 0 && in.OtherClock != in.Skew
+	doubtsOld := otherClockIsWrong && (hasNewcomers || in.TimeHeader == wire.HeaderPass)
+	doubts := doubtsStop || doubtsTwins || doubtsNewcomers || doubtsOld
+	return in.Colleague != nobody || isOutrun(in) || doubts
 }
 
 // isOutrun reports whether newcomers arrive at over a quarter of the network's speed, while the
