@@ -39,6 +39,8 @@ type Delayed struct {
 	Message amqp.Publishing `json:"-"`
 	// Size is the length of the body in bytes.
 	Size int `json:"size"`
+
+	guard *numberGuard // set by a drop or a stop
 }
 
 // newDelayed describes a message. address is the destination in the ladder's routing key.

@@ -64,7 +64,8 @@ func (o *Operator) ScanDelayed(ctx context.Context, config ScanConfig, f func(De
 // StopDelayed is a [Operator.ScanDelayed] that moves the messages for which choose returns true to
 // [ladder.Ladder.StoppedQueue]. It declares that queue, and fails if a policy would delete messages
 // there. The messages stay in it until [Operator.ReplayStopped] or [Operator.DropStopped].
-// Result.Done counts the stopped messages, and Result.Kept all others.
+// Result.Done counts the stopped messages, and Result.Kept all others. If choose uses a [Filter],
+// check Result.Errors for [ErrInsideNumber].
 //
 // If a replay may be putting stopped messages back meanwhile, Result.Unseen says so, or
 // Result.Errors if nothing was stopped. A replay of a few messages can go unnoticed.
@@ -74,7 +75,19 @@ func (o *Operator) StopDelayed(ctx context.Context, config ScanConfig, choose fu
 	if choose == nil {
 		return Result{}, fmt.Errorf("%w: choose is nil: it must select the messages to stop", ladder.ErrInvalidConfig)
 	}
-	return o.scanLevels(ctx, stopping, &levelScan{ScanConfig: config, choose: choose})
+	var left Result
+	chooseGuarded := func(m Delayed) bool {
+		m.guard = new(numberGuard)
+		chosen := choose(m)
+		if err := m.guard.check(m.MessageID, chosen); err != nil {
+			left.addError(err)
+			return false
+		}
+		return chosen
+	}
+	result, err := o.scanLevels(ctx, stopping, &levelScan{ScanConfig: config, choose: chooseGuarded})
+	result.add(Result{Errors: left.Errors}) // the scan has counted these messages as kept
+	return result, err
 }
 
 // A levelScan has what a scan adds to a pass through the levels.

@@ -126,7 +126,13 @@ func (o *Operator) DropStopped(ctx context.Context, note string, choose func(Del
 	err = o.withStopped(ctx, func(routes *snapshot.Resolver) (err error) {
 		result, err = o.drop(ctx, o.client.Ladder.StoppedQueue(), note, opts, func(raw amqp.Delivery) (string, bool, error) {
 			address, d := o.parseStopped(raw)
-			return d.Destination, choose == nil || choose(o.newDelayed(routes, address, d)), nil
+			if choose == nil {
+				return d.Destination, true, nil
+			}
+			m := o.newDelayed(routes, address, d)
+			m.guard = new(numberGuard)
+			chosen := choose(m)
+			return d.Destination, chosen, m.guard.check(m.MessageID, chosen)
 		})
 		return err
 	})

@@ -178,6 +178,7 @@ func (c *delayedScanCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 type delayedStopCommand struct {
 	All bool `help:"Stop all waiting messages. Otherwise a filter is required."`
 	scanFlags
+	insideNumbersFlag
 }
 
 func (delayedStopCommand) Help() string {
@@ -199,6 +200,7 @@ func (c *delayedStopCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 	if c.isSet() == c.All {
 		return fmt.Errorf("%w: pass either a filter, such as --destination, or --all", errUsage)
 	}
+	c.applyTo(selection.filter)
 	return c.scan(ctx, flags, stdio, selection, confirmPrompt{action: "Stop the waiting messages", answer: "stop"}, func(o *ops.Operator, config ops.ScanConfig) error {
 		end := showScanProgress(stdio.err, &config)
 		result, err := o.StopDelayed(ctx, config, selection.matches)
@@ -206,6 +208,7 @@ func (c *delayedStopCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 		selection.reportMisses(stdio.err, err)
 		selection.reportUnmatchedIDs(stdio.err, err)
 		defer adviseAfterStop(ctx, stdio.err, o, result, err)
+		defer adviseOnInsideNumbers(stdio.err, result)
 		return reportResult(stdio, flags, "stopped", selection.withSearchErrors(result), err)
 	})
 }

@@ -5,10 +5,12 @@ import (
 	"fmt"
 
 	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
 )
 
 type dropFlags struct {
+	insideNumbersFlag
 	Note string `help:"Why you delete them, for the log and the journal." required:""`
 	Yes  bool   `help:"Skip the confirmation."`
 }
@@ -27,6 +29,7 @@ type queueDrop[T any] struct {
 
 // A dropCount is what the prompt has counted.
 type dropCount struct {
+	// keys also has the matching messages that the drop will leave, so that it names them.
 	keys         overview.PendingKeys
 	isIncomplete bool // the count may have missed matching messages
 }
@@ -53,6 +56,7 @@ func (d queueDrop[T]) run(ctx context.Context, o *ops.Operator, flags *ladderFla
 		printNotice(stdio.err, pluralize(counted.keys.Count(), "counted message")+" had left the queue, or had failed again.")
 	}
 	result.Shared = result.Shared || counted.isIncomplete
+	defer adviseOnInsideNumbers(stdio.err, result)
 	return reportSelected(stdio, flags, "dropped", d.selection, result, err)
 }
 
@@ -60,12 +64,17 @@ func (d queueDrop[T]) run(ctx context.Context, o *ops.Operator, flags *ladderFla
 // run, which is not recorded in the journal.
 func (d queueDrop[T]) count(o *ops.Operator, counted *dropCount) (string, error) {
 	result, err := d.drop(o, "none is dropped", func(message T) bool {
-		if d.matches(message) {
+		matches := d.matches(message)
+		if matches {
 			counted.keys.Add(d.key(message))
 		}
-		return false
+		return matches
 	}, ops.DryRun())
-	summary := fmt.Sprintf("%d of %s", counted.keys.Count(), pluralize(result.Kept, d.kind+" message"))
+	summary := fmt.Sprintf("%d of %s", result.Done, pluralize(result.Done+result.Kept, d.kind+" message"))
+	if left := counted.keys.Count() - result.Done; left > 0 {
+		summary += fmt.Sprintf("\n  The drop will leave and name %s. The first: %s", pluralize(left, "more message"),
+			escapeControls(commandline.WithoutPrefixes(result.Errors[0].Error()), ""))
+	}
 	counted.isIncomplete = result.Shared
 	if counted.isIncomplete {
 		summary += "\n  Some messages were not counted, " + overview.WhyNotFound + ". They will not be deleted."

@@ -17,7 +17,7 @@ import (
 
 // A dropFixture has a queue of failed, parked or stopped messages.
 type dropFixture struct {
-	journalFixture
+	findFixture
 	queue string
 	drop  string // the command line that drops the messages
 	add   func(bodies ...string)
@@ -46,10 +46,10 @@ func onEachDrop(t *testing.T, test func(*testing.T, dropFixture)) {
 				}
 			}
 			test(t, dropFixture{
-				journalFixture: s.journalFixture,
-				queue:          kind.queue,
-				drop:           kind.drop + " --note=n",
-				add:            add,
+				findFixture: s,
+				queue:       kind.queue,
+				drop:        kind.drop + " --note=n",
+				add:         add,
 			})
 		})
 	}
@@ -82,6 +82,45 @@ func TestDropDeletesOnlyCountedMessages(t *testing.T) {
 		assert.Contains(t, r.err, "ladder: 2 counted messages had left the queue, or had failed again.\n")
 		assert.Contains(t, s.do(s.drop+" --yes --search=good").out, "dropped 2, kept 0\n")
 	})
+}
+
+func TestDropLeavesLongerNumbers(t *testing.T) {
+	t.Parallel()
+	onEachDrop(t, func(t *testing.T, s dropFixture) {
+		t.Helper()
+		s.add("customer=17", "customer=1799", "customer=18")
+		s.fail(s.queue, "timeout", 1, amqp.Publishing{AppId: "mailer", MessageId: "other", Body: []byte("customer=170")})
+		drop := s.drop + " --search=customer=17"
+		r := answering(t, func() string { return "drop" }, slices.Concat(s.flags, strings.Fields(drop))...)
+		assert.Equal(t, exitNegative, r.code)
+		assert.Contains(t, r.err, "1 of 4 ")
+		assert.Contains(t, r.err, "2 more messages")
+		assert.Contains(t, r.err, "--inside-numbers")
+		assert.Contains(t, r.out, "dropped 1, kept 3\n")
+		assert.Contains(t, r.out, "message other")
+
+		list := strings.NewReplacer("drop", "list", " --note=n", "").Replace(drop)
+		assert.Contains(t, s.do(list).err, "Found 2 of 3 ")
+		assert.Equal(t, exitNegative, s.try(drop+" --yes").code)
+		assert.Equal(t, "dropped 2, kept 1\n", s.do(drop+" --yes --inside-numbers").out)
+	})
+}
+
+func TestStopLeavesLongerNumbers(t *testing.T) {
+	t.Parallel()
+	s := newJournalFixture(t, "--levels=2", "--unit=1h", "--queue-type=quorum")
+	s.do("declare --consumer mailer=mail")
+	for _, id := range []string{"order-17", "order-170"} {
+		s.do("publish mail 2h --body=x --message-id=" + id)
+	}
+	const stop = "delayed stop --yes --search=order-17"
+	r := s.try(stop)
+	assert.Equal(t, exitNegative, r.code)
+	assert.Contains(t, r.out, "stopped 1, kept 1\n")
+	assert.Contains(t, r.out, "message order-170")
+	assert.Contains(t, r.err, "--inside-numbers")
+	assert.Contains(t, s.do("delayed scan --yes --search=order-17").out, "order-170")
+	assert.Contains(t, s.do(stop+" --inside-numbers").out, "stopped 1, kept 0\n")
 }
 
 func TestFaultLongDropOnABrokerThatStampsDeliveries(t *testing.T) {

@@ -173,6 +173,7 @@ func (c *parkingDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 	if err != nil {
 		return err
 	}
+	c.applyTo(filter)
 	logDrops, flushLog := logDropsTo(stdio.err)
 	defer flushLog()
 	o, l, err := flags.operator(logDrops)

@@ -134,6 +134,7 @@ func (c *stoppedDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 	if err != nil {
 		return err
 	}
+	c.applyTo(selection.filter)
 	logDrops, flushLog := logDropsTo(stdio.err)
 	defer flushLog()
 	o, l, err := flags.operator(logDrops)
