@@ -14,7 +14,14 @@ type ScanOption interface {
 // the type of the operation's parameter.
 type DropOption interface {
 	ReplayOption
+	DropFailedOption
 	isDropOption()
+}
+
+// A DropFailedOption is [Unmarked] or a [DropOption]. [Operator.DropFailed] takes it.
+type DropFailedOption interface {
+	readOptionSetter
+	isDropFailedOption()
 }
 
 // A ReplayOption is [OnUnseen] or a [DropOption]. All replays take it.
@@ -26,6 +33,11 @@ type ReplayOption interface {
 // A ReplayFailedOption is [To], [Incomplete] or a [ReplayOption]. [Operator.ReplayFailed] and
 // [Operator.CorrectFailed] take it.
 type ReplayFailedOption interface {
+	readOptionSetter
+	isReplayFailedOption()
+}
+
+type readOptionSetter interface {
 	apply(*readOptions)
 }
 
@@ -72,8 +84,14 @@ func Incomplete() ReplayFailedOption {
 	return readOption(func(o *readOptions) { o.allowIncomplete = true })
 }
 
-// OnCut makes [Operator.ListFailed] and [Operator.ListParked] call f if they stop before the end of
-// the queue. f gets the number of messages that were not read.
+// Unmarked makes a drop also delete the unmarked messages that [Operator.ListFailed] lists, such as
+// those in an error queue of Spring. By default they stay, because they may never have failed.
+func Unmarked() DropFailedOption {
+	return readOption(func(o *readOptions) { o.dropUnmarked = true })
+}
+
+// OnCut makes [Operator.ListFailed] and [Operator.ListParked] call f if they leave out messages of
+// the queue. f gets the number of messages that were not read, or were skipped as unmarked.
 func OnCut(f func(unlisted int)) ListOption {
 	return listOption(func(o *listOptions) { o.onCut = f })
 }
@@ -86,11 +104,12 @@ type readOptions struct {
 	onUnseen        func(string) // can be nil
 	replayTarget    string       // "" means the queue that a message failed in
 	allowIncomplete bool
+	dropUnmarked    bool
 
 	choosesAll bool // set by the operation, if its caller has not selected any messages
 }
 
-func newReadOptions[O ReplayFailedOption](options []O) (o readOptions) {
+func newReadOptions[O readOptionSetter](options []O) (o readOptions) {
 	for _, option := range options {
 		option.apply(&o)
 	}
@@ -109,6 +128,8 @@ func (o readOptions) takesAll() bool {
 type readOption func(*readOptions)
 
 func (f readOption) apply(o *readOptions) { f(o) }
+func (readOption) isReplayFailedOption()  {}
+func (readOption) isDropFailedOption()    {}
 func (readOption) isReplayOption()        {}
 func (readOption) isDropOption()          {}
 func (readOption) isScanOption()          {}

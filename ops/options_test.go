@@ -26,6 +26,7 @@ func TestAnOptionCompilesOnlyWhereItIsHeeded(t *testing.T) {
 		"OnUnseen":   {ops.OnUnseen, replays},
 		"To":         {ops.To, replaysOfFailed},
 		"Incomplete": {ops.Incomplete, replaysOfFailed},
+		"Unmarked":   {ops.Unmarked, []string{"DropFailed"}},
 		"OnCut":      {ops.OnCut, []string{"ListFailed", "ListParked"}},
 	} {
 		assert.ElementsMatch(t, c.want, operationsThatTake(reflect.TypeOf(c.function).Out(0)), name)

@@ -190,6 +190,9 @@ type Scan struct {
 	Read int
 	// Unread is the queue's length at the start of the scan, minus Read.
 	Unread int
+	// Skipped is how many of the messages that ScanFailed has read were left out, because nothing
+	// says that they have failed; see [Operator.ListFailed].
+	Skipped int
 	// Shared is true if the scan may have missed messages; see Result.Shared. Read and Unread can
 	// then be too low.
 	Shared bool
@@ -227,23 +230,32 @@ func (o *Operator) scan(ctx context.Context, queue string, opts readOptions, f f
 	return result, err
 }
 
-// listMessages reads at most limit messages of a queue, and leaves them there.
-func listMessages[T any](ctx context.Context, o *Operator, queue string, limit int, options []ListOption, parse func(amqp.Delivery) T) ([]T, error) {
+// listMessages reads at most limit messages of a queue, and leaves them there. It skips those for
+// which parse returns false.
+func listMessages[T any](ctx context.Context, o *Operator, queue string, limit int, options []ListOption, parse func(amqp.Delivery) (T, bool)) ([]T, error) {
 	var opts listOptions
 	for _, option := range options {
 		option.applyList(&opts)
 	}
 	var all []T
-	size := 0
-	isFull := func() bool { return len(all) >= limit || size >= maxListBytes }
+	var size, skipped int
+	isFull := func() bool { return len(all)+skipped >= limit || size >= maxListBytes }
 	limited := readOptions{maxMessages: max(limit, 1), shouldStop: isFull}
 	seen, err := o.scan(ctx, queue, limited, func(raw amqp.Delivery) bool {
-		all = append(all, parse(raw))
+		if message, isListed := parse(raw); isListed {
+			all = append(all, message)
+		} else {
+			skipped++
+		}
 		size += len(raw.Body)
 		return true
 	})
-	if err == nil && opts.onCut != nil && seen.Unread > 0 {
-		opts.onCut(seen.Unread)
+	if skipped > 0 {
+		o.client.Logger.WarnContext(ctx, "ladder: a list skipped messages, because nothing says that they have failed; see ops.Config.FailedQueues",
+			"ladder", o.client.Ladder.String(), "queue", queue, "messages", skipped)
+	}
+	if unlisted := seen.Unread + skipped; err == nil && opts.onCut != nil && unlisted > 0 {
+		opts.onCut(unlisted)
 	}
 	return all, err
 }

@@ -92,6 +92,7 @@ func (l queueList[T]) runWith(filter filter, flags *ladderFlags, parsed *kong.Co
 		return err
 	}
 	reportScan(stdio.err, seen, l.isFiltered, listed)
+	reportSkipped(stdio.err, seen)
 	if err := filter.unsearchable.err(); err != nil {
 		printProse(stdio.err, err.Error())
 	}
@@ -99,7 +100,13 @@ func (l queueList[T]) runWith(filter filter, flags *ladderFlags, parsed *kong.Co
 		return l.summarize(listSummary{flags: flags, stdio: stdio, operator: o, seen: seen, listed: groups})
 	}
 	mayHaveMissedSome := seen.Shared && listed < limit
-	return flags.failIfIncomplete(mayHaveMissedSome || filter.unsearchable.count > 0)
+	return flags.failIfIncomplete(mayHaveMissedSome || seen.Skipped > 0 || filter.unsearchable.count > 0)
+}
+
+func reportSkipped(out io.Writer, seen ops.Scan) {
+	if seen.Skipped > 0 {
+		printNotice(out, overview.DescribeSkipped(seen.Skipped))
+	}
 }
 
 // reportScan says why a list may be incomplete, or else how many messages a search has found.

@@ -59,7 +59,7 @@ func FailedMessage(d *ladder.Delivery) Message {
 	m.First = jsontime.OrZero(m.First)
 	general, words := cause.Of(m.Reason)
 	label, hosts := cause.WithoutHosts(general)
-	m.Label = cmp.Or(label, "no reason recorded: RabbitMQ moved them here itself")
+	m.Label = cmp.Or(label, "no reason recorded: RabbitMQ or another library moved them here")
 	m.hosts = hosts
 	m.words = words
 	return m
@@ -165,6 +165,13 @@ type GroupScan struct {
 
 // WhyNotFound names the possible causes of ops.Result.Shared and ops.Scan.Shared.
 const WhyNotFound = "because of another reader, a TTL, a length limit or a wrong clock"
+
+// DescribeSkipped explains ops.Scan.Skipped. The text lacks its subject, such as "the search".
+func DescribeSkipped(count int) string {
+	return "skipped " + humanize.Count(count, "message") + " without a record of a failure. " +
+		"Such messages are read only if you name their queue in --failed-queues, or in FailedQueues in a program, " +
+		"and never if it is temporary or receives retries."
+}
 
 // ErrOtherReader means that a queue was not read whole. Another reader is the usual cause.
 var ErrOtherReader = errors.New("some messages of this queue were not found, " + WhyNotFound + ": try again later")

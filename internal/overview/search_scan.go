@@ -162,6 +162,8 @@ func (q *queueScan) findGap(seen ops.Scan, err error) string {
 	case int64(seen.Read) < q.expected:
 		return fmt.Sprintf("it had %s a moment ago, but showed %s. Another reader, a TTL or a length limit may have taken the rest.",
 			humanize.Count(int(q.expected), "message"), humanize.Number(seen.Read))
+	case seen.Skipped > 0:
+		return "the search " + DescribeSkipped(seen.Skipped)
 	case q.unsearchable > 0:
 		return "it has " + humanize.Count(q.unsearchable, "message") + " with a body that could not be searched"
 	}

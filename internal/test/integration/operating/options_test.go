@@ -4,12 +4,14 @@ import (
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -91,6 +93,24 @@ func TestUntilEndsACorrection(t *testing.T) {
 	result, err := s.operator.CorrectFailed(fixture.Unhurried(t), boundQueue, noMessage, nil, ops.Until(func() bool { return hasRead }))
 	require.NoError(t, err)
 	assert.Less(t, result.Kept, 200)
+}
+
+func TestAListCountsTheUnmarkedMessagesThatItSkips(t *testing.T) {
+	t.Parallel()
+	s := newSmallSite(t)
+	s.durableQueue("errors", nil)
+	s.put("errors", 3, func(int) amqp.Publishing { return amqp.Publishing{} })
+	named := s.newOperator(func(c *ops.Config) { c.FailedQueues = []string{"errors"} })
+	for o, skipped := range map[*ops.Operator]int{s.operator: 3, named: 0} {
+		unlisted := 0
+		listed, err := o.ListFailed(testwait.Context(t), "errors", 10, ops.OnCut(func(n int) { unlisted = n }))
+		require.NoError(t, err)
+		assert.Len(t, listed, 3-skipped)
+		assert.Equal(t, skipped, unlisted)
+		seen, err := o.ScanFailed(testwait.Context(t), "errors", func(*ladder.Delivery) bool { return true })
+		require.NoError(t, err)
+		assert.Equal(t, ops.Scan{Read: 3, Skipped: skipped}, seen)
+	}
 }
 
 func TestOnCutCountsWhatAListLeavesOut(t *testing.T) {
