@@ -1,6 +1,7 @@
 package ladderui
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"html/template"
@@ -11,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
@@ -19,6 +22,7 @@ import (
 
 const (
 	maxConfirmGroups = 20
+	maxNamedLeft     = 10
 	minReplayRate    = 0.001 // messages per second; the minimum of [ops.Operator.Rate]
 	// maxReplayDuration is well below the one-hour timeout of [request.detachedContext]. It is also
 	// below RabbitMQ's consumer_timeout of 30 minutes, which matters because skipped messages stay
@@ -37,6 +41,9 @@ type confirmPage struct {
 	NeedsConfirmation bool
 	Scan              ops.Scan
 	Unsearchable      int // number of messages omitted because their body could not be searched
+	// Left counts the selected messages that a drop must leave. WhyLeft names the first few.
+	Left    int
+	WhyLeft []error
 	groupSummary
 	Fingerprint fingerprint
 	// Unroutable counts the messages whose target (a destination or queue) does not exist.
@@ -53,6 +60,11 @@ type confirmPage struct {
 
 	keys       []overview.MessageKey
 	checkedIDs []string // IDs of the checked messages, for the journal
+}
+
+// LeavesNumbers reports whether a message stays because it matches only inside a longer number.
+func (p *confirmPage) LeavesNumbers() bool {
+	return errors.Is(errors.Join(p.WhyLeft...), ops.ErrInsideNumber)
 }
 
 func (p *confirmPage) Link() template.URL {
@@ -82,6 +94,7 @@ func (h *handler) showConfirm(r *request) (any, error) {
 	if p.Selection, err = parseSelection(r); err != nil {
 		return nil, err
 	}
+	p.Selection.filter.InsideNumbers = len(p.CheckedKeys) > 0 // the user has picked these messages
 	t := h.loadReplayTargets(r, q)
 	if err := h.countSelected(r, p, t); err != nil {
 		return p, err
@@ -119,18 +132,29 @@ func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (e
 	all := overview.GroupSet{}
 	read := 0
 	progress := r.progressCounter("Counted")
-	p.Scan, err = p.Queue.scan(ctx, h.Operator, p.Selection, func(m message, selected bool) bool {
+	choose := func(m message, selected bool) bool {
 		read++
 		progress(read)
 		if whole && m.unsearchable {
 			p.Unsearchable++
 		}
-		if selected && (whole || checked.Take(m.Key)) {
-			all.Add(m.Message)
-			p.add(m, t)
-		}
-		return whole || !checked.IsEmpty()
-	})
+		return selected && (whole || checked.Take(m.Key))
+	}
+	count := func(m message) {
+		all.Add(m.Message)
+		p.add(m, t)
+	}
+	isDone := func() bool { return !whole && checked.IsEmpty() }
+	if p.Verb == verbDrop {
+		err = p.tryDrop(ctx, h.Operator, choose, count, ops.Until(isDone))
+	} else {
+		p.Scan, err = p.Queue.scan(ctx, h.Operator, p.Selection, func(m message, selected bool) bool {
+			if choose(m, selected) {
+				count(m)
+			}
+			return !isDone()
+		})
+	}
 	if err != nil {
 		return err
 	}
@@ -146,6 +170,41 @@ func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (e
 	return nil
 }
 
+// tryDrop makes a dry run, and calls count with each chosen message that a drop would delete.
+func (p *confirmPage) tryDrop(
+	ctx context.Context, o *ops.Operator, choose func(m message, selected bool) bool, count func(message), until ops.ScanOption,
+) (err error) {
+	var current message
+	remember := func(m message, selected bool) bool {
+		current = m
+		return choose(m, selected)
+	}
+	if p.Queue.ParkingLadder != nil {
+		o = o.For(p.Queue.ParkingLadder)
+	}
+	o = inside.Of(o).OnChosen(o, func(whyLeft error) {
+		if whyLeft == nil {
+			count(current)
+			return
+		}
+		p.Left++
+		if p.Left <= maxNamedLeft {
+			p.WhyLeft = append(p.WhyLeft, whyLeft)
+		}
+	})
+	const note = "none is dropped"
+	var result ops.Result
+	if p.Queue.ParkingLadder != nil {
+		chooseParked := func(m ops.Parked) bool { return remember(p.Selection.matchParked(m)) }
+		result, err = o.DropParked(ctx, note, chooseParked, until, ops.DryRun())
+	} else {
+		chooseFailed := func(d *ladder.Delivery) bool { return remember(p.Selection.matchFailed(d)) }
+		result, err = o.DropFailed(ctx, p.Queue.Name, note, chooseFailed, until, ops.DryRun())
+	}
+	p.Scan.Shared = result.Shared
+	return err
+}
+
 func (p *confirmPage) add(m message, t *replayTargets) {
 	p.keys = append(p.keys, m.Key)
 	if len(p.CheckedKeys) > 0 {
@@ -153,7 +212,7 @@ func (p *confirmPage) add(m message, t *replayTargets) {
 	}
 	if name, missing := t.missingTarget(m); missing {
 		p.Unroutable++
-		if at, found := slices.BinarySearch(p.MissingTargets, name); !found {
+		if at, found := slices.BinarySearch(p.MissingTargets, name); !found && name != "" {
 			p.MissingTargets = slices.Insert(p.MissingTargets, at, name)
 			p.MissingTargets = p.MissingTargets[:min(len(p.MissingTargets), maxConfirmGroups)]
 		}

@@ -30,6 +30,7 @@ var templateFuncs = template.FuncMap{
 	"shorten":  humanize.Shorten,
 	"elide":    elide,
 	"causes":   func() string { return overview.WhyNotFound },
+	"skipped":  overview.DescribeSkipped,
 	"key":      overview.QuoteKey,
 	"escape":   url.QueryEscape, // for form values, because browsers would change unescaped line breaks
 	"parts":    splitText,

@@ -86,6 +86,7 @@ func (h *handler) replayOrDropOne(r *request, q queue, s selection) (done string
 	if verb == "" || !ok {
 		return "", errUnknownAction(r)
 	}
+	s.filter.InsideNumbers = true // the user has picked this message
 	action := messageAction{
 		verb:           verb,
 		keys:           []overview.MessageKey{k},

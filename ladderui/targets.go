@@ -2,6 +2,7 @@ package ladderui
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/overview"
@@ -35,15 +36,24 @@ func (h *handler) loadReplayTargets(r *request, q queue) *replayTargets {
 }
 
 // missingTarget returns the destination or queue that m would be replayed to, and whether that
-// target is missing.
+// target is missing. The name is "" if the message does not say where it has failed.
 func (t *replayTargets) missingTarget(m message) (name string, missing bool) {
 	if t.source.ParkingLadder != nil {
 		return m.Destination, !t.has(m.Destination)
+	}
+	if !strings.HasSuffix(t.source.Name, ladder.FailedQueue("")) && !namesItsQueue(m.failed) {
+		return "", true
 	}
 	// Report a missing target only if the failed queue has its default name. A failed queue with a
 	// custom name may get messages from queues that exist but are not in the report.
 	name, _ = m.headers[ladder.HeaderFailureQueue].(string)
 	return name, ladder.FailedQueue(name) == t.source.Name && !t.has(name)
+}
+
+// namesItsQueue reports whether a consumer or RabbitMQ has recorded where a message failed.
+func namesItsQueue(d *ladder.Delivery) bool {
+	wasRejected := len(d.Deaths) > 0 && slices.Contains([]string{"rejected", "delivery_limit"}, d.Deaths[0].Reason)
+	return wasRejected || d.Headers[ladder.HeaderFailureQueue] != nil
 }
 
 func (t *replayTargets) has(name string) bool {

@@ -113,6 +113,9 @@ func (o *Operator) drop(
 		return r.Batches(ctx, func(batch []amqp.Delivery) error {
 			for _, raw := range batch {
 				destination, chosen, err := decide(raw)
+				if chosen && o.onChosen != nil {
+					o.onChosen(err)
+				}
 				if err != nil {
 					r.Keep(raw)
 					result.addError(err)
