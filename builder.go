@@ -1,6 +1,7 @@
 package ladder
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -109,13 +110,22 @@ func (p *builder) rebuildForOperator(ctx context.Context, m wire.Republished) *o
 // rebuildReplayed prepares a failed message to start afresh in a consumer's queue.
 func (p *builder) rebuildReplayed(ctx context.Context, m wire.Republished) *outgoing {
 	out := p.newOutgoing(fromOperator, target{kind: wire.ToQueue, name: m.Queue}, time.Now())
+	_, origin := p.ladder.parse(*m.Received)
+	// A consumer restores a signed UserId, but only from the ladder's headers and for the same body.
+	isSigned := origin.Proof != ""
+	hasUser := isSigned || m.Received.UserId != ""
+	staysSigned := isSigned && !m.Bare && bytes.Equal(m.Delivery.Body, m.Received.Body)
+	out.original.needsUserID = hasUser && !staysSigned
+	out.original.mustKeepUserID = m.KeepUserID
 	if m.Bare {
 		p.fill(ctx, out, wire.PublishingOf(m.Delivery), nil)
 		return out
 	}
 	headers := amqp.Table{HeaderDestination: m.Destination, HeaderNotBefore: m.NotBefore.UnixMilli()}
-	_, origin := p.ladder.parse(*m.Received)
 	origin.User = cmp.Or(origin.User, m.Received.UserId)
+	if !staysSigned {
+		origin.Proof = "" // or a later correction would stay for a UserId that is already lost
+	}
 	origin.AddTo(headers)
 	if m.Exchange != "" {
 		out.target.replayExchange = m.Exchange

@@ -77,7 +77,7 @@ func (out *outgoing) needsTopicPermission() bool {
 	return len(out.original.keys) > 0 && !out.target.isQueue()
 }
 
-// lostUserID reports whether applyPermissions has removed a UserId that the message needs.
+// lostUserID reports whether the message needs a UserId, but has none after applyPermissions.
 func (out *outgoing) lostUserID() bool {
 	return out.original.needsUserID && out.Publishing.UserId == ""
 }

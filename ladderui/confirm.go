@@ -55,6 +55,7 @@ type confirmPage struct {
 	Targets        []string
 	Suggestion     string
 	QueueHint      string
+	HasUserIDs     bool // at least one message has a UserId
 	// The form's fields, as the user typed them.
 	To, Rate, Note string
 
@@ -207,6 +208,7 @@ func (p *confirmPage) tryDrop(
 
 func (p *confirmPage) add(m message, t *replayTargets) {
 	p.keys = append(p.keys, m.Key)
+	p.HasUserIDs = p.HasUserIDs || m.HasUserID()
 	if len(p.CheckedKeys) > 0 {
 		p.checkedIDs = append(p.checkedIDs, m.Name())
 	}

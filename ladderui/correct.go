@@ -58,8 +58,8 @@ func (h *handler) replayCorrected(r *request, q queue, m *message, typed string)
 	defer cancel()
 	operator := h.auditedOperator(r, describeIDs([]string{m.Name()}))
 	matches := func(d *ladder.Delivery) bool { return newFailedMessage(d).Key == m.Key }
-	result, err := operator.CorrectFailed(ctx, q.Name, matches, []byte(typed))
-	err = errors.Join(append(result.Errors, err)...)
+	result, err := operator.CorrectFailed(ctx, q.Name, matches, []byte(typed), r.userIDOption())
+	err = errors.Join(append(resultErrors(result), err)...)
 	switch {
 	case err != nil && result.Done > 0:
 		return fmt.Errorf("the correction was replayed, but the old message may still be here: drop it, and do not replay it: %w", err)

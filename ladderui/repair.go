@@ -70,7 +70,7 @@ func (h *handler) realign(r *request) (done string, err error) {
 	ctx, cancel := r.detachedContext()
 	defer cancel()
 	progress := r.progressCounter("Realigned")
-	realigned, err := h.auditedOperator(r, "").Realign(ctx, func(so ops.Result) { progress(so.Done) })
+	realigned, err := h.auditedOperator(r, "").Realign(ctx, func(so ops.Result) { progress(so.Done) }, r.userIDOption())
 	if realigned.Shared {
 		err = errors.Join(err, errors.New("another reader held messages of the levels, and they were skipped: try again"))
 	}
@@ -82,12 +82,13 @@ func (h *handler) realign(r *request) (done string, err error) {
 func describeResult(result ops.Result, done string, err error) (string, error) {
 	done = humanize.Count(result.Done, "message") + " " + done + "."
 	if result.DroppedUserIDs > 0 {
-		done += " " + humanize.Count(result.DroppedUserIDs, "message") + " lost the UserId, because the page's user lacks the tag impersonator."
+		done += " " + humanize.Count(result.DroppedUserIDs, "message") + " lost the UserId."
 	}
 	if len(result.Unseen) > 0 {
 		done += " (" + strings.Join(result.Unseen, "; ") + ")"
 	}
-	return done, errors.Join(append([]error{err}, result.Errors[:min(10, len(result.Errors))]...)...)
+	errs := resultErrors(result)
+	return done, errors.Join(append([]error{err}, errs[:min(10, len(errs))]...)...)
 }
 
 func errUnknownAction(r *request) error {

@@ -138,14 +138,14 @@ func (h *handler) replayOrDrop(r *request, q queue, s selection, action messageA
 	case action.verb == verbDrop:
 		result, err = operator.DropParked(ctx, note, takeParked, untilDone)
 	case q.ParkingLadder == nil:
-		result, err = operator.ReplayFailed(ctx, q.Name, takeFailed, untilDone, ops.To(action.overrideTarget))
+		result, err = operator.ReplayFailed(ctx, q.Name, takeFailed, untilDone, r.userIDOption(), ops.To(action.overrideTarget))
 	default:
 		result, err = operator.ReplayParked(ctx, func(p ops.Parked) string {
 			if !takeParked(p) {
 				return ""
 			}
 			return cmp.Or(action.overrideTarget, p.Destination)
-		}, nil, untilDone)
+		}, nil, untilDone, r.userIDOption())
 	}
 	if result.Shared {
 		err = errors.Join(err, overview.ErrOtherReader)

@@ -46,6 +46,7 @@ func (r *rescheduler) parse(raw *amqp.Delivery, level int) (*waitingMessage, err
 		Target:       wire.ThroughLadder,
 		Destination:  destination,
 		ZeroPriority: session.HasZeroPriority(raw),
+		KeepUserID:   !r.dropUserIDs,
 		parsed:       d,
 		level:        level,
 		units:        units,

@@ -24,7 +24,13 @@ type DropFailedOption interface {
 	isDropFailedOption()
 }
 
-// A ReplayOption is [OnUnseen] or a [DropOption]. All replays take it.
+// A RepublishOption is [DropUserIDs]. Realignments, moves and all replays take it.
+type RepublishOption interface {
+	ReplayOption
+	isRepublishOption()
+}
+
+// A ReplayOption is [OnUnseen], a [RepublishOption] or a [DropOption]. All replays take it.
 type ReplayOption interface {
 	ReplayFailedOption
 	isReplayOption()
@@ -72,6 +78,12 @@ func OnUnseen(f func(line string)) ReplayOption {
 	return readOption(func(o *readOptions) { o.onUnseen = f })
 }
 
+// DropUserIDs says whether an operation may republish a message that then loses its UserId; see
+// [ErrUserID]. Result.DroppedUserIDs counts such messages. The other messages keep their UserId.
+func DropUserIDs(allowed bool) RepublishOption {
+	return readOption(func(o *readOptions) { o.dropUserIDs = allowed })
+}
+
 // To sends replayed and corrected messages to the given queue, instead of the queue that they
 // failed in. Use To for a renamed queue. The messages keep their destination.
 func To(queue string) ReplayFailedOption {
@@ -96,7 +108,7 @@ func OnCut(f func(unlisted int)) ListOption {
 	return listOption(func(o *listOptions) { o.onCut = f })
 }
 
-// readOptions are the options of one scan, drop or replay.
+// readOptions are the options of one scan, drop, replay, realignment or move.
 type readOptions struct {
 	maxMessages     int         // 0 means no limit
 	shouldStop      func() bool // can be nil
@@ -105,6 +117,7 @@ type readOptions struct {
 	replayTarget    string       // "" means the queue that a message failed in
 	allowIncomplete bool
 	dropUnmarked    bool
+	dropUserIDs     bool
 
 	choosesAll bool // set by the operation, if its caller has not selected any messages
 }
@@ -131,6 +144,7 @@ func (f readOption) apply(o *readOptions) { f(o) }
 func (readOption) isReplayFailedOption()  {}
 func (readOption) isDropFailedOption()    {}
 func (readOption) isReplayOption()        {}
+func (readOption) isRepublishOption()     {}
 func (readOption) isDropOption()          {}
 func (readOption) isScanOption()          {}
 

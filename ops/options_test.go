@@ -20,14 +20,15 @@ func TestAnOptionCompilesOnlyWhereItIsHeeded(t *testing.T) {
 		function any
 		want     []string
 	}{
-		"First":      {ops.First, reads},
-		"Until":      {ops.Until, reads},
-		"DryRun":     {ops.DryRun, changes},
-		"OnUnseen":   {ops.OnUnseen, replays},
-		"To":         {ops.To, replaysOfFailed},
-		"Incomplete": {ops.Incomplete, replaysOfFailed},
-		"Unmarked":   {ops.Unmarked, []string{"DropFailed"}},
-		"OnCut":      {ops.OnCut, []string{"ListFailed", "ListParked"}},
+		"First":       {ops.First, reads},
+		"Until":       {ops.Until, reads},
+		"DryRun":      {ops.DryRun, changes},
+		"OnUnseen":    {ops.OnUnseen, replays},
+		"DropUserIDs": {ops.DropUserIDs, append([]string{"Realign", "Move", "MoveParked"}, replays...)},
+		"To":          {ops.To, replaysOfFailed},
+		"Incomplete":  {ops.Incomplete, replaysOfFailed},
+		"OnCut":       {ops.OnCut, []string{"ListFailed", "ListParked"}},
+		"Unmarked":    {ops.Unmarked, []string{"DropFailed"}},
 	} {
 		assert.ElementsMatch(t, c.want, operationsThatTake(reflect.TypeOf(c.function).Out(0)), name)
 	}

@@ -41,14 +41,16 @@ type Result struct {
 	Shared bool `json:"shared,omitempty"`
 	// Holding is how many messages are still in holding queues after [Operator.Move].
 	Holding int `json:"holding,omitempty"`
-	// DroppedUserIDs is how many waiting, parked or stopped messages were republished without their
-	// UserId. RabbitMQ accepts another user's name there only from a user with the tag impersonator.
+	// KeptForUserID is how many of the messages in Kept stayed because of [ErrUserID].
+	KeptForUserID int `json:"kept_for_user_id,omitempty"`
+	// DroppedUserIDs is how many messages were republished without their UserId; see [DropUserIDs].
 	DroppedUserIDs int `json:"dropped_user_ids,omitempty"`
 }
 
 func (r *Result) add(other Result) {
 	r.Done += other.Done
 	r.Kept += other.Kept
+	r.KeptForUserID += other.KeptForUserID
 	r.DroppedUserIDs += other.DroppedUserIDs
 	r.Unseen = append(r.Unseen, other.Unseen...)
 	r.Shared = r.Shared || other.Shared
@@ -70,6 +72,9 @@ func (r *Result) countLostUserID(m *wire.Republished) {
 
 func (r *Result) addError(err error) {
 	r.Kept++
+	if errors.Is(err, ErrUserID) {
+		r.KeptForUserID++
+	}
 	if len(r.Errors) < maxResultErrors {
 		r.Errors = append(r.Errors, err)
 	}

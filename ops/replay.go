@@ -148,6 +148,7 @@ func (p *replayer) replayQueue(ctx context.Context, queue string, prepare func(a
 					p.result.Kept++
 				default:
 					m.ZeroPriority = session.HasZeroPriority(&raw)
+					m.KeepUserID = !p.opts.dropUserIDs
 					outgoing = append(outgoing, m)
 				}
 			}
@@ -259,8 +260,8 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 	defer p.recordSent(outgoing, errs, sent)
 	for i, m := range messages {
 		if m.Target == wire.ToQueue && errors.Is(errs[i], ladder.ErrInvalidMessage) && hasLargeHeaders(m.Delivery) {
-			m.Bare = true
-			errs[i] = broker.Internals.Republish(ctx, p.publisher, r.Session, []wire.Republished{m})[0]
+			messages[i].Bare = true
+			errs[i] = broker.Internals.Republish(ctx, p.publisher, r.Session, messages[i:i+1])[0]
 		}
 		if errors.Is(errs[i], ladder.ErrNacked) {
 			// sendThrottled reports nacked messages to the limiter as sent. The limiter then
@@ -343,7 +344,7 @@ func (p *replayer) settleAll(r *reader.Reader, sent []wire.Republished, errs []e
 			}
 		case p.endsReplay(r, err):
 			failure = err
-		case m.Target == wire.ToQueue:
+		case m.Target == wire.ToQueue && !errors.Is(err, wire.ErrUserID):
 			r.Keep(*m.Delivery)
 			p.result.addError(p.explainUnroutable(err, *m))
 		default:
@@ -363,8 +364,7 @@ func (p *replayer) endsReplay(r *reader.Reader, err error) bool {
 // describeUnsent adds the message's name to the error of its publish.
 func describeUnsent(m *wire.Republished, err error) error {
 	if errors.Is(err, wire.ErrUserID) {
-		return fmt.Errorf("%w: %s is from user %q: connect as that user or as one with the tag impersonator, or pass --drop-user-ids",
-			ErrUserID, wire.DescribeMessage(m.Delivery.MessageId), m.Delivery.UserId)
+		return newUserIDError(m)
 	}
 	if exchange, ok := entry.ParseExchangeAddress(m.Destination); ok && errors.Is(err, ladder.ErrInvalidDestination) {
 		err = fmt.Errorf("%w; the message is for exchange %s: keep its present ladder until it is delivered", err, exchange)

@@ -32,6 +32,7 @@ type rescheduler struct {
 	targetRoutes  *snapshot.Resolver // the target ladder's bindings; only for moving
 	pass          string             // begins the wire.HeaderPass of each copy; not for moving
 	scan          *levelScan         // only for scanning and stopping
+	dropUserIDs   bool
 	limiter       backpressure.Limiter
 	clockMargin   time.Duration
 	progress      func(Result)
@@ -125,6 +126,7 @@ func (r *rescheduler) lock(ctx context.Context, s *session.Session) error {
 func (r *rescheduler) republishAll(ctx context.Context, s *session.Session) error {
 	// A move makes several passes, and must not count the messages that stay more than once.
 	r.result.Kept = 0
+	r.result.KeptForUserID = 0
 	r.result.Errors = nil
 	r.result.Shared = false
 	if err := r.republishLevels(ctx, s); err != nil {

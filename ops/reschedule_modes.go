@@ -69,7 +69,7 @@ func (r *rescheduler) republishBatch(ctx context.Context, cursor *reader.Cursor,
 			}
 			messages[i].LostUserID = sent.LostUserID
 			r.count(messages[i])
-		case errors.Is(err, wire.ErrUserID):
+		case errors.Is(err, wire.ErrUserID) && r.mode.isScan():
 			failure = describeUnsent(sent, err)
 		case rejected && sent.Target == wire.ToStopped:
 			failure = fmt.Errorf("queue %s is full, down or deleted: %w", r.to.client.Ladder.StoppedQueue(), err)
@@ -125,7 +125,6 @@ func (r *rescheduler) prepareToScan(m *waitingMessage, mark string) error {
 	if r.isOwnCopy(m) {
 		return m.keepInLadder(mark)
 	}
-	m.KeepUserID = !r.scan.DropUserIDs
 	shown := r.from.newDelayed(r.scan.routes, m.Destination, m.parsed)
 	if !m.hasDueTime {
 		shown.NotBefore = time.Time{}

@@ -24,10 +24,6 @@ type ScanConfig struct {
 	Progress func(Result)
 }
 
-// ErrUserID means that a message was not republished, because it would have lost its UserId.
-// RabbitMQ accepts another user's name there only from a user with the tag impersonator.
-var ErrUserID = errors.New("ladder: a message would lose its UserId")
-
 // ErrOtherReader means that a scan has ended, because another client is reading the levels.
 var ErrOtherReader = errors.New("ladder: another client is reading the levels, so messages would be missed")
 
@@ -115,6 +111,7 @@ func (o *Operator) scanLevels(ctx context.Context, mode passMode, scan *levelSca
 		return result, err
 	}
 	r.scan = scan
+	r.dropUserIDs = scan.DropUserIDs
 	r.limiter.Rate = o.replayRate
 	err = o.untilAlarm(ctx, func(ctx context.Context) error {
 		return r.run(ctx, func(s *session.Session) error {

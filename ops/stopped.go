@@ -54,6 +54,7 @@ func (o *Operator) ReplayStopped(ctx context.Context, config ReplayStoppedConfig
 	}
 	opts := newReadOptions(options)
 	opts.choosesAll = choose == nil
+	opts.dropUserIDs = opts.dropUserIDs || config.DropUserIDs
 	o, end := o.beginUnlessDry(ctx, ActionReplay, o.client.Ladder.StoppedQueue(), opts)
 	defer func() { end(result.Done, err) }()
 	err = o.withStopped(ctx, func(routes *snapshot.Resolver) (err error) {
@@ -104,7 +105,6 @@ func (r stoppedReplay) prepare(raw amqp.Delivery) (*replayMessage, error) {
 		Destination: destination,
 		NotBefore:   d.NotBefore,
 		Margin:      r.clockMargin,
-		KeepUserID:  !r.config.DropUserIDs,
 	}
 	if r.config.Now && time.Until(d.NotBefore) > 0 {
 		m.NotBefore = time.Time{}
@@ -140,7 +140,7 @@ func (o *Operator) DropStopped(ctx context.Context, note string, choose func(Del
 }
 
 // moveStopped moves the stopped messages to another ladder, where they stay stopped.
-func (o *Operator) moveStopped(ctx context.Context, to *Operator) (Result, error) {
+func (o *Operator) moveStopped(ctx context.Context, to *Operator, opts readOptions) (Result, error) {
 	n, _, err := o.CountStopped(ctx)
 	switch {
 	case errors.Is(err, ladder.ErrAccessRefused):
@@ -153,7 +153,8 @@ func (o *Operator) moveStopped(ctx context.Context, to *Operator) (Result, error
 	if err := to.declareStopped(ctx); err != nil {
 		return Result{}, err
 	}
-	return o.withReplayer(ctx, to, readOptions{choosesAll: true}, func(p *replayer) error {
+	opts.choosesAll = true
+	return o.withReplayer(ctx, to, opts, func(p *replayer) error {
 		p.failFast = true
 		return p.replayQueue(ctx, o.client.Ladder.StoppedQueue(), func(raw amqp.Delivery) (*replayMessage, error) {
 			address, d := o.parseStopped(raw)

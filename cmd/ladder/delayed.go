@@ -38,10 +38,6 @@ type scanFlags struct {
 	Yes bool `help:"Skip the confirmation."`
 }
 
-type userIDFlag struct {
-	DropUserIDs bool `name:"drop-user-ids" help:"Let a message lose its UserId if RabbitMQ does not accept it from this command's user."`
-}
-
 // scan asks for confirmation, and calls run with an operator that has the flags applied.
 func (c *scanFlags) scan(
 	ctx context.Context, flags *ladderFlags, stdio streams, selection *delayedFilter, prompt confirmPrompt, run func(*ops.Operator, ops.ScanConfig) error,
@@ -160,7 +156,7 @@ func (c *delayedScanCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 			return err
 		})
 	})
-	warnOfDroppedUserIDs(stdio.err, result)
+	reportUserIDs(stdio.err, result)
 	if err != nil {
 		return err
 	}

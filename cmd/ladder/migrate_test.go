@@ -190,7 +190,7 @@ func TestMigrateNoticesAReaderOfTheParkingQueue(t *testing.T) {
 	}
 	_, err := channel(t, address).Consume(operators[0].Ladder().ParkingQueue(), "", false, false, false, false, nil)
 	require.NoError(t, err)
-	result, err := moveWaitingAndParked(t.Context(), operators[0], operators[1], streams{err: io.Discard})
+	result, err := moveWaitingAndParked(t.Context(), operators[0], operators[1], streams{err: io.Discard}, ops.DropUserIDs(false))
 	require.NoError(t, err)
 	assert.True(t, result.Shared)
 }

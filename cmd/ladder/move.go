@@ -13,6 +13,7 @@ import (
 type moveCommand struct {
 	To  otherLadderFlags `embed:"" prefix:"to-" envprefix:"LADDER_TO_"`
 	Yes bool             `help:"Skip the confirmation."`
+	userIDFlag
 }
 
 func (moveCommand) Help() string {
@@ -49,14 +50,14 @@ func (c *moveCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams
 	if err := prompt.ask(ctx, flags, stdio); err != nil {
 		return err
 	}
-	result, err := moveAll(ctx, from, to, stdio)
+	result, err := moveAll(ctx, from, to, stdio, c.userIDOption())
 	return reportResult(stdio, flags, "moved", result, err)
 }
 
-func moveAll(ctx context.Context, from, to *ops.Operator, stdio streams) (ops.Result, error) {
+func moveAll(ctx context.Context, from, to *ops.Operator, stdio streams, userIDs ops.RepublishOption) (ops.Result, error) {
 	show, end := startProgress(stdio.err, "moved")
 	defer end()
-	result, err := from.Move(ctx, to, func(r ops.Result) { show(r.Done) })
+	result, err := from.Move(ctx, to, func(r ops.Result) { show(r.Done) }, userIDs)
 	if notEmpty, ok := errors.AsType[*ladder.NotEmptyError](err); ok && result.Holding == 0 {
 		err = notMovedError{notEmpty}
 	}
@@ -77,6 +78,7 @@ func (e notMovedError) Error() string {
 func (e notMovedError) Unwrap() error { return e.cause }
 
 type realignCommand struct {
+	userIDFlag
 	noteFlag
 	ignoredYesFlag
 }
@@ -101,7 +103,7 @@ func (c *realignCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	defer o.Close()
 	show, end := startProgress(stdio.err, "realigned")
 	acting := o.With(flags.intent("all waiting messages", c.Note))
-	result, err := acting.Realign(ctx, func(r ops.Result) { show(r.Done) })
+	result, err := acting.Realign(ctx, func(r ops.Result) { show(r.Done) }, c.userIDOption())
 	end()
 	return reportResult(stdio, flags, "realigned", result, withMissingLadderHint(l, err))
 }

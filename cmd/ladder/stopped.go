@@ -74,7 +74,6 @@ type stoppedReplayCommand struct {
 	To  *string `help:"Send all of them to this destination instead of the original one." placeholder:"DESTINATION"`
 	delayedSelection
 	replayFlags
-	userIDFlag
 }
 
 func (stoppedReplayCommand) Help() string {
@@ -113,10 +112,9 @@ func (c *stoppedReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdi
 	o = c.withRate(o).With(intent)
 	show, end := startProgress(stdio.err, c.verb())
 	config := ops.ReplayStoppedConfig{
-		Now:         c.Now,
-		To:          optional.OrZero(c.To),
-		DropUserIDs: c.DropUserIDs,
-		Progress:    func(r ops.Result) { show(r.Done) },
+		Now:      c.Now,
+		To:       optional.OrZero(c.To),
+		Progress: func(r ops.Result) { show(r.Done) },
 	}
 	result, err := o.ReplayStopped(ctx, config, choose, c.options(stdio)...)
 	end()

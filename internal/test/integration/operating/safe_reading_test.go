@@ -18,7 +18,6 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
-	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -186,16 +185,4 @@ func TestRealignAllowsForTheClockAndAddsNoSlack(t *testing.T) {
 	require.NoError(t, err)
 	assert.WithinRange(t, sent.Add(time.Duration(units)*unit), due.Add(ahead), due.Add(time.Minute), brokertest.LostOrEarly)
 	assert.Equal(t, amqp.Table{ladder.HeaderNotBefore: due.UnixMilli()}, d.Headers)
-}
-
-func TestRealignReportsADroppedUserID(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, brokertest.For(t).Broker, oneLevel)
-	o := s.putFromAnotherUser()
-	result, err := s.operator.Realign(testwait.Context(t), nil)
-	require.NoError(t, err)
-	assert.Equal(t, ops.Result{Done: 1}, result)
-	result, err = o.Realign(testwait.Context(t), nil)
-	require.NoError(t, err)
-	assert.Equal(t, ops.Result{Done: 1, DroppedUserIDs: 1}, result)
 }
