@@ -141,7 +141,7 @@ func readyMessageDueTime(now, notBefore time.Time, expiration string, allowance 
 // maxClockDifference or more is an error, because nobody knows which clock the publishers share.
 func (o *Operator) measureClockMargin(ctx context.Context) (time.Duration, error) {
 	if o.client.Management == nil {
-		return 0, fmt.Errorf("%w: the management URL is missing: only the management API shows the broker's time", ladder.ErrInvalidConfig)
+		return 0, fmt.Errorf("%w: the management URL is missing, and only the management API shows the broker's time: set LADDER_MANAGEMENT_URL (ManagementURL in a program)", ladder.ErrInvalidConfig)
 	}
 	ahead, err := o.client.Management.ClockDifference(ctx)
 	if ctx.Err() != nil {

@@ -183,7 +183,7 @@ func clocksDifferError(queue string, apiClock time.Duration) error {
 		queue, now.Format(time.RFC3339), now.Add(apiClock).Format(time.RFC3339))
 }
 
-// withoutManagementAPI returns a copy of o that uses only AMQP, and so skips checkReadable. The
+// withoutManagementAPI returns a copy of o that uses only AMQP, and accepts unseen policies. The
 // caller must have checked that reading the queue neither drops nor hides messages.
 func (o *Operator) withoutManagementAPI() *Operator {
 	other := *o

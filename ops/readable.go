@@ -58,6 +58,9 @@ func (o *Operator) checkReadable(ctx context.Context, conn *session.Session, que
 	switch {
 	case errors.Is(err, management.ErrNotFound) || notQuorum:
 		return nil, ctx.Err()
+	case errors.Is(err, management.ErrRefused) && o.mayCountReads(conn, queue) && !o.config.AllowUnseenPolicies:
+		// Unlike an outage, a wrong password does not end, so lists would use up a limit in the end.
+		return nil, fmt.Errorf("ladder: only the management API shows %s: %w. %s", riskOfReading(queue), err, broker.AllowUnseenPoliciesHint)
 	case err != nil && !o.isCautious && broker.CanContinueWithoutAPI(ctx, err):
 		o.client.Logger.WarnContext(ctx, "ladder: could not check whether a policy hides or deletes messages that are put back, reading the queue anyway", "queue", queue, "error", err)
 		return nil, nil
@@ -80,11 +83,20 @@ func (o *Operator) checkReadable(ctx context.Context, conn *session.Session, que
 
 // checkReadableWithoutAPI returns an error if a read could count towards a delivery limit.
 func (o *Operator) checkReadableWithoutAPI(conn *session.Session, queue string) error {
-	isClassic := o.client.OwnsQueue(queue) && o.client.Ladder.Config().QueueType == ladder.Classic
-	if isClassic || version.NackSkipsDeliveryLimit(conn.Version()) {
+	if !o.mayCountReads(conn, queue) {
 		return nil
 	}
-	return o.requireManagementURL("whether " + queue + " has a delivery limit, past which RabbitMQ before 4.3 deletes messages that are read and put back")
+	return o.requireManagementURL(riskOfReading(queue))
+}
+
+// mayCountReads reports whether a read would count towards a queue's delivery limit, if it has one.
+func (o *Operator) mayCountReads(conn *session.Session, queue string) bool {
+	isClassic := o.client.OwnsQueue(queue) && o.client.Ladder.Config().QueueType == ladder.Classic
+	return !isClassic && !version.NackSkipsDeliveryLimit(conn.Version())
+}
+
+func riskOfReading(queue string) string {
+	return "whether " + queue + " has a delivery limit, past which RabbitMQ before 4.3 deletes messages that are read and put back"
 }
 
 func excludeFrom(p snapshot.PolicyValue) string {

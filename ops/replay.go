@@ -36,10 +36,11 @@ import (
 // consumer nor a dead-letter exchange, the replay sends nothing. A consumer does not count while it
 // is unsubscribed because of [ladder.Unavailable] or a slow RateLimit.
 //
-// Only the management API shows a limit that a policy sets, so a replay fails without the API. With
-// Config.AllowUnseenPolicies, it then needs configure permission to find the queue's arguments, and
-// sends small batches as fast as consumers take them. If there are no consumers, or they take
-// nothing for five seconds, the replay continues as long as the queue grows by each batch.
+// Only the management API shows a limit that a policy sets, so a replay fails without the API,
+// unless Config.AllowUnseenPolicies is set. Without the API, it needs configure permission to find
+// the queue's arguments, and sends small batches as fast as consumers take them. If there are no
+// consumers, or they take nothing for five seconds, the replay continues as long as the queue grows
+// by each batch.
 // Result.Unseen names what could not be checked.
 var ErrNoRoom = errors.New("ladder: the queue has no room")
 

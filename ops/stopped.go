@@ -58,6 +58,9 @@ func (o *Operator) ReplayStopped(ctx context.Context, config ReplayStoppedConfig
 	o, end := o.beginUnlessDry(ctx, ActionReplay, o.client.Ladder.StoppedQueue(), opts)
 	defer func() { end(result.Done, err) }()
 	err = o.withStopped(ctx, func(routes *snapshot.Resolver) (err error) {
+		if err := o.requireBindingsForReplay(routes); err != nil {
+			return err
+		}
 		result, err = o.withReplayer(ctx, o, opts, func(p *replayer) (err error) {
 			p.progress = config.Progress
 			p.limiter.Indirect = true

@@ -6,6 +6,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
+	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
 // This file refuses operations that a policy could harm while the operator can't see policies.
@@ -23,13 +24,26 @@ func (o *Operator) requireManagementURL(shows string) error {
 // requireAPIForReplay returns an error unless the management API answers, or the user has accepted
 // the risk. It runs before the first read, because a read can count towards a delivery limit.
 func (o *Operator) requireAPIForReplay(ctx context.Context) error {
-	const shows = "whether a policy would make a queue drop the replayed messages"
 	if o.client.Management == nil || o.config.AllowUnseenPolicies {
-		return o.requireManagementURL(shows)
+		return o.requireManagementURL(riskOfReplay)
 	}
 	_, err := o.client.Management.Overview(ctx)
 	if err == nil || !broker.CanContinueWithoutAPI(ctx, err) {
 		return err
 	}
-	return fmt.Errorf("ladder: only the management API shows %s: %w. Try again when it answers. %s", shows, err, broker.AllowUnseenPoliciesHint)
+	return apiDownError(err)
+}
+
+// requireBindingsForReplay is for a replay that finds its queues by their bindings.
+func (o *Operator) requireBindingsForReplay(routes *snapshot.Resolver) error {
+	if routes.APIError == nil || o.config.AllowUnseenPolicies {
+		return nil
+	}
+	return apiDownError(routes.APIError)
+}
+
+const riskOfReplay = "whether a policy would make a queue drop the replayed messages"
+
+func apiDownError(err error) error {
+	return fmt.Errorf("ladder: only the management API shows %s: %w. Try again when it answers. %s", riskOfReplay, err, broker.AllowUnseenPoliciesHint)
 }

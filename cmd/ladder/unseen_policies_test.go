@@ -87,9 +87,27 @@ func TestOnlyAListGoesOnWhileTheAPIIsDown(t *testing.T) {
 			assert.NotZero(t, r.code, line)
 			assert.Contains(t, r.err, "--allow-unseen-policies", line)
 		}
+		assert.Equal(t, exitNegative, s.try("verify --no-warnings"+down).code)
+		s.do("verify --no-warnings --allow-unseen-policies" + down)
 		assert.Contains(t, s.do("failed replay mailer --dry-run --allow-unseen-policies"+down).out, "1")
 	}
 	fixture.WaitForCount(t, s.address, "mailer.failed", 1)
+}
+
+func TestAWrongPasswordIsNoOutageOfTheAPI(t *testing.T) {
+	t.Parallel()
+	s := withOneFailed(t, "--queue-type=quorum")
+	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }))
+	t.Cleanup(api.Close)
+	list := "failed list mailer --management-url=http://user:password@" + api.Listener.Addr().String()
+	r := s.try(list)
+	if version.NackSkipsDeliveryLimit(brokertest.For(t).Broker.Version()) {
+		assert.Contains(t, r.out, "mail-1")
+	} else {
+		assert.NotZero(t, r.code)
+		assert.Regexp(t, `(?s)delivery limit.*401.*--allow-unseen-policies`, r.err)
+	}
+	assert.Contains(t, s.do(list+" --allow-unseen-policies").out, "mail-1")
 }
 
 func TestStatusWithoutTheAPIIsAProblem(t *testing.T) {

@@ -3,6 +3,7 @@ package snapshot
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -22,6 +23,9 @@ import (
 // destination that routes retries to an entry queue. The address contains the name of the
 // consumer's queue, or a hash of that name.
 type Resolver struct {
+	// APIError says why the management API has not shown the bindings of an existing ladder.
+	APIError error
+
 	ladder *ladder.Ladder
 	routes *topic.Routes // nil if unknown
 	// queueByAddress maps entry addresses to the names of bound queues.
@@ -47,6 +51,9 @@ func NewResolver(ctx context.Context, client *broker.Client) (*Resolver, error) 
 	if err != nil {
 		if !broker.CanContinueWithoutAPI(ctx, err) {
 			return nil, err
+		}
+		if !errors.Is(err, management.ErrNotFound) {
+			r.APIError = err
 		}
 		return r, nil // continue with AMQP alone
 	}

@@ -42,3 +42,27 @@ func TestReplayEndsIfTheAPIHidesTheTargetQueue(t *testing.T) {
 	assert.Zero(t, result.Done)
 	s.waitForDepth(failedQueue, 1)
 }
+
+func TestReplayEndsIfTheAPIHidesTheBindings(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
+	fixture.FillStopped(t, s.ladder, s.url, 1)
+	ctx := testwait.Context(t)
+	hiding := s.filtered(func(r *http.Request) bool { return !strings.Contains(r.URL.Path, "/bindings") })
+	_, err := hiding.operator.ReplayParked(ctx, nil, nil)
+	require.ErrorContains(t, err, "AllowUnseenPolicies")
+	_, err = hiding.operator.ReplayStopped(ctx, ops.ReplayStoppedConfig{Now: true}, nil)
+	require.ErrorContains(t, err, "AllowUnseenPolicies")
+	s.waitForDepth(s.ladder.StoppedQueue(), 1)
+}
+
+func TestVerifyFailsWhileTheAPIIsDown(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
+	ctx := testwait.Context(t)
+	refusesAll := func(*http.Request) bool { return false }
+	var findings *ops.FindingsError
+	require.ErrorAs(t, s.filtered(refusesAll).operator.Verify(ctx, ops.Error), &findings)
+	accepting := s.filtered(refusesAll, func(c *ops.Config) { c.AllowUnseenPolicies = true })
+	require.NoError(t, accepting.operator.Verify(ctx, ops.Error))
+}
