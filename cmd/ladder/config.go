@@ -49,6 +49,9 @@ func (r configCache) read(path string) (text []byte, err error) {
 // BeforeResolve is a kong hook. It loads the file, which then supplies flags that were not given.
 func (configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path, files configCache) error {
 	path := fmt.Sprint(ctx.FlagValue(trace.Flag))
+	if path == "" {
+		return errors.New(`--config or LADDER_CONFIG is empty: name a file, or leave the setting out`)
+	}
 	text, err := files.read(path)
 	if path == defaultConfig && errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -35,6 +35,8 @@ type invocation struct {
 	defaultNote string
 	// hasURL is true if the user has set --url.
 	hasURL bool
+	// unknownZone describes an invalid TZ, or is empty.
+	unknownZone string
 }
 
 func newInvocation(parsed *kong.Context, warnings io.Writer) invocation {

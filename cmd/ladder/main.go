@@ -157,6 +157,7 @@ func (line *commandLine) run(ctx context.Context, arguments []string, stdio stre
 		fmt.Fprintln(stdio.err, "ladder: warning:", warning)
 	}
 	line.invocation = newInvocation(parsed, stdio.err)
+	line.invocation.unknownZone = unknownZone(line.variables())
 	line.done = ctx.Done()
 	parsed.BindTo(deadline.PerCall(ctx, line.Timeout), (*context.Context)(nil))
 	err = parsed.Run()

@@ -3,8 +3,8 @@ package main
 import (
 	"errors"
 	"fmt"
-	"reflect"
 	"slices"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -21,7 +21,7 @@ import (
 func checkUTF8(arguments []string) error {
 	for _, argument := range arguments {
 		if !utf8.ValidString(argument) {
-			return fmt.Errorf(`the argument %.100q is not UTF-8: write a customer key in quotes as the lists show it, such as '"M\xfcller"', and pass a body as a file`,
+			return fmt.Errorf(`the argument %.100q is not UTF-8. If it is a customer key, write it in quotes as the lists show it, such as '"M\xfcller"'`,
 				redactPasswords(argument, true))
 		}
 	}
@@ -70,17 +70,26 @@ func (line *commandLine) checkMistakes(parsed *kong.Context, files configCache) 
 	}
 	if zone := unknownZone(variables); zone != "" {
 		if i := slices.IndexFunc(explicit, hasLocalTime); i >= 0 {
-			return fmt.Errorf("%s, but --%s has a local time: correct TZ, or end the time with an offset such as +01:00", zone, explicit[i].Name)
+			return localTimeError(zone, "--"+explicit[i].Name)
 		}
 	}
 	return nil
 }
 
+func localTimeError(unknownZone, name string) error {
+	return fmt.Errorf("%s, but %s has a local time: correct TZ, or end the time with an offset such as +01:00", unknownZone, name)
+}
+
 // hasEmptyValue reports whether a flag, or one of its repetitions, is empty. A command checks its
-// flags of pointer types itself, because an empty value can have a meaning there.
+// optional texts itself, because an empty body or name has a meaning. An empty queue type has none.
 func hasEmptyValue(flag *kong.Flag) bool {
-	values, _ := reflect.TypeAssert[[]string](flag.Target)
-	return isEmpty(flag) || slices.Contains(values, "")
+	switch value := flag.Target.Interface().(type) {
+	case []string:
+		return len(value) == 0 || slices.Contains(value, "")
+	case *string:
+		return *value == "" && strings.HasSuffix(flag.Name, "queue-type")
+	}
+	return isEmpty(flag)
 }
 
 // timePlaceholder marks the flags that take a time.

@@ -1,11 +1,14 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
 	"reflect"
 	"runtime"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/alecthomas/kong"
 	"github.com/stretchr/testify/assert"
@@ -38,6 +41,7 @@ func TestAChangeRefusesEmptyFlags(t *testing.T) {
 		"publish mail 1s --body a --message-id=",
 		"clean --failed-queues=",
 		"move --to-levels 3 --to-url=",
+		"move --to-levels 3 --to-queue-type=",
 		"declare --exchange events --exchange=",
 	} {
 		flag := line[strings.LastIndex(line[:strings.Index(line, "=")], "--"):strings.Index(line, "=")]
@@ -57,6 +61,7 @@ func TestEmptyFlagsThatHaveAMeaning(t *testing.T) {
 
 func TestAChangeRefusesAnEmptyVariableThatOverridesTheFile(t *testing.T) {
 	t.Parallel()
+	assertRefused(t, alone(t, "", "resume mailer"+closedServers, "LADDER_CONFIG="), "LADDER_CONFIG is empty")
 	const cancel = "timers cancel mail trial:1 --yes" + closedServers
 	const file = `{"schema": "shop"}`
 	const says = `LADDER_SCHEMA is empty, and overrides "schema" of the file`
@@ -91,6 +96,15 @@ func TestAChangeRefusesALocalTimeInAnUnknownZone(t *testing.T) {
 		assertGoesOn(t, alone(t, "", line, misspelled), says)
 	}
 	assertGoesOn(t, alone(t, "", drop+" --until 2026-12-24", "TZ=Asia/Tokyo"), "")
+
+	schedule := func(at string) ran {
+		file := filepath.Join(t.TempDir(), "timers.json")
+		require.NoError(t, os.WriteFile(file, []byte(`{"key": "a", "at": "`+at+`"}`), 0o600))
+		return alone(t, "", "timers schedule mail "+file+closedServers, misspelled)
+	}
+	tomorrow := time.Now().AddDate(0, 0, 2).Format(time.DateOnly)
+	assertRefused(t, schedule(tomorrow+" 09:00"), "line 1: "+says)
+	assertGoesOn(t, schedule(tomorrow+"T09:00:00+00:00"), says)
 }
 
 // hasLocalTime finds the flags that take a time by their placeholder.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"iter"
@@ -154,18 +153,6 @@ func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdi
 type parkingDropCommand struct {
 	parkedSelection
 	dropFlags
-}
-
-// Validate is a kong hook. It rejects an empty --destination or --exchange, so that an unset shell
-// variable does not delete all messages.
-func (c *parkingDropCommand) Validate(parsed *kong.Context) error {
-	if c.Destination == "" && slices.ContainsFunc(explicitFlags(parsed), func(flag *kong.Flag) bool { return flag.Name == "destination" }) {
-		return errors.New(`--destination "": must not be empty: pass a destination, or leave the flag out`)
-	}
-	if c.Exchange == "" && slices.ContainsFunc(explicitFlags(parsed), func(flag *kong.Flag) bool { return flag.Name == "exchange" }) {
-		return errors.New(`--exchange "": must not be empty: pass an exchange, or leave the flag out`)
-	}
-	return nil
 }
 
 func (c *parkingDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {

@@ -56,7 +56,7 @@ func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, std
 	if _, err := flags.databaseConfig(); err != nil {
 		return err
 	}
-	all, err := interruptibly(ctx.Done(), func() ([]timer.Timer, error) { return c.read(ctx, stdio.in) })
+	all, err := interruptibly(ctx.Done(), func() ([]timer.Timer, error) { return c.read(ctx, stdio.in, flags.invocation.unknownZone) })
 	if err != nil {
 		return fmt.Errorf("%w: nothing was stored: %w", errUsage, err)
 	}
@@ -119,7 +119,8 @@ func (c *timersScheduleCommand) warnOfNewDestination(ctx context.Context, flags 
 }
 
 // read parses the timers in the file or the standard input. It fails if any timer is invalid.
-func (c *timersScheduleCommand) read(ctx context.Context, in io.Reader) ([]timer.Timer, error) {
+// unknownZone describes an invalid TZ, or is empty.
+func (c *timersScheduleCommand) read(ctx context.Context, in io.Reader, unknownZone string) ([]timer.Timer, error) {
 	checker, err := timer.New(timer.Config{})
 	if err != nil {
 		return nil, err
@@ -149,6 +150,9 @@ func (c *timersScheduleCommand) read(ctx context.Context, in io.Reader) ([]timer
 	err = timerlines.Read(input, time.Now(), func(line timerlines.Timer) error {
 		if len(all) == timer.MaxBatch {
 			return fmt.Errorf("the input must have at most %d timers: split it", timer.MaxBatch)
+		}
+		if unknownZone != "" && line.At.Location() == time.Local {
+			return localTimeError(unknownZone, `"at"`)
 		}
 		t := timer.Timer{
 			Destination: c.Destination,

@@ -137,7 +137,8 @@ func parseNumberKey(value json.RawMessage) (string, error) {
 }
 
 func parseTime(text string, zone *time.Location) (time.Time, error) {
-	if at, err := time.Parse(time.RFC3339, text); err == nil {
+	// time.Parse could return the location time.Local, and the caller would take the time for local.
+	if at, err := time.ParseInLocation(time.RFC3339, text, time.UTC); err == nil {
 		return at, nil
 	}
 	return commandline.ParseTime(text, zone)
