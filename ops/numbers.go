@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"regexp"
 	"sync/atomic"
 	"unicode"
 	"unicode/utf8"
@@ -56,14 +57,18 @@ func containsWholeNumbers(text, needle []byte) bool {
 		start += i
 		before, after := text[:start], text[start+len(needle):]
 		cutsAtStart := beginsWithDigit(needle) && endsWithDigit(bytes.TrimSuffix(before, decimalPoint))
-		cutsAtEnd := endsWithDigit(needle) && beginsWithDigit(bytes.TrimPrefix(after, decimalPoint))
+		cutsAtEnd := endsWithDigit(needle) && restOfNumber.Match(after)
 		if !cutsAtStart && !cutsAtEnd {
 			return true
 		}
 	}
 }
 
-var decimalPoint = []byte(".")
+var (
+	decimalPoint = []byte(".")
+	// restOfNumber matches more digits, a fraction or an exponent.
+	restOfNumber = regexp.MustCompile(`^(\.|[eE][-+]?)?\p{Nd}`)
+)
 
 func beginsWithDigit(text []byte) bool {
 	r, _ := utf8.DecodeRune(text)
