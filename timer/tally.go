@@ -23,6 +23,9 @@ const (
 	tallyPageSize = 10_000
 )
 
+// lockTalliedSQL locks the rows that a change can take, in the same order as cancelAllSQL does.
+var lockTalliedSQL = `SELECT (SELECT count(*) FROM ` + lockPrefixSQL + `), (SELECT count(*) FROM ladder.outbox WHERE ` + lockOutboxPrefixSQL(isDeletableSQL) + `)`
+
 var errNotAsCounted = errors.New("these timers have changed since they were counted, or new ones were stored")
 
 // mark is a hash of a timer's identity and its due time, so a move changes it too.
@@ -139,7 +142,7 @@ func (s talliedStore) check(ctx context.Context, db DB, destination, prefix stri
 		return 0, err
 	}
 	if p, ok := s.store.(postgres); ok {
-		if err := p.queryRow(ctx, db, `SELECT count(*) FROM `+lockPrefixSQL, destination, prefix).Scan(new(int)); err != nil {
+		if err := p.queryRow(ctx, db, lockTalliedSQL, destination, prefix).Scan(new(int), new(int)); err != nil {
 			return 0, err
 		}
 	}
