@@ -70,8 +70,11 @@ func (d queueDrop[T]) count(o *ops.Operator, counted *dropCount) (string, error)
 		}
 		return matches
 	}, ops.DryRun())
+	if err != nil {
+		return "", err
+	}
 	summary := fmt.Sprintf("%d of %s", result.Done, pluralize(result.Done+result.Kept, d.kind+" message"))
-	if left := counted.keys.Count() - result.Done; left > 0 {
+	if left := counted.keys.Count() - result.Done; left > 0 && len(result.Errors) > 0 {
 		summary += fmt.Sprintf("\n  The drop will leave and name %s. The first: %s", pluralize(left, "more message"),
 			escapeControls(commandline.WithoutPrefixes(result.Errors[0].Error()), ""))
 	}
@@ -79,7 +82,7 @@ func (d queueDrop[T]) count(o *ops.Operator, counted *dropCount) (string, error)
 	if counted.isIncomplete {
 		summary += "\n  Some messages were not counted, " + overview.WhyNotFound + ". They will not be deleted."
 	}
-	return summary, err
+	return summary, nil
 }
 
 // chooser returns the function that chooses the messages to delete. After a prompt, that function
