@@ -40,7 +40,7 @@ type confirmPage struct {
 	// NeedsConfirmation is true if the messages have been counted, but not yet replayed or dropped.
 	NeedsConfirmation bool
 	Scan              ops.Scan
-	Unsearchable      int // number of messages omitted because their body could not be searched
+	Unsearchable      int // number of messages omitted because they could not be searched
 	// Left counts the selected messages that a drop must leave. WhyLeft names the first few.
 	Left    int
 	WhyLeft []error

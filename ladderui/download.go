@@ -62,6 +62,9 @@ func writeSheet[T any](out *sheet.Sorted[T], selects func(T) (message, bool), sc
 	if seen.Shared {
 		return errors.New("the list would be incomplete, " + overview.WhyNotFound + ": try again in a few seconds")
 	}
+	if seen.Skipped > 0 {
+		return errors.New("the list would be incomplete, because it has " + overview.DescribeSkipped(seen.Skipped))
+	}
 	return out.Close()
 }
 

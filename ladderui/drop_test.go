@@ -64,6 +64,9 @@ func TestUnmarkedMessages(t *testing.T) {
 	page := s.get("messages?queue=temporary")
 	assert.Contains(t, page, "skipped 1 message")
 	assert.NotContains(t, page, "no messages left")
+	status, text := s.ask(http.MethodGet, "messages.csv?queue=temporary", nil)
+	assert.Equal(t, http.StatusServiceUnavailable, status)
+	assert.Contains(t, text, "skipped 1 message")
 	assert.Contains(t, s.get("messages?queue=errors"), "Replay to…")
 
 	page = s.get("confirm?queue=errors&do=drop")

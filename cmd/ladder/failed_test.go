@@ -40,13 +40,17 @@ func TestAnErrorQueueOfAnotherLibrary(t *testing.T) {
 	assert.Len(t, rowsOf(t, s.do("failed list errors -o csv"+named)), 3)
 	s.awaitAnswer("spring-a", exitOK, "1 failed in errors: no reason recorded", strings.TrimSpace(named))
 
+	timeless := s.try("failed list errors -o json --since=1h --search=short" + named)
+	assert.Equal(t, exitNegative, timeless.code)
+	assert.Regexp(t, `(?s)skipped 1 message.*"spring-a".*when it failed`, timeless.err)
+
 	const drop = "failed drop errors --note=n"
 	r := answering(t, func() string { return "drop" }, slices.Concat(s.flags, strings.Fields(drop+named))...)
 	assert.Equal(t, exitNegative, r.code)
 	assert.Contains(t, r.err, "1 of 3 ")
 	assert.Contains(t, r.out, "dropped 1, kept 2\n")
 	assert.Contains(t, r.out, "--unmarked")
-	assert.Contains(t, s.try(drop+" --yes --unmarked").out, "dropped 0, kept 2\n", "the queue is not named")
+	assert.Regexp(t, "dropped 0, kept 2\n.*--failed-queues", s.try(drop+" --yes --unmarked").out)
 
 	assert.Contains(t, s.try("failed replay errors"+named).out, "--to")
 	assert.Contains(t, s.do("failed replay errors --to=billing"+named).out, "replayed 2, kept 0\n")

@@ -44,7 +44,7 @@ func TestCompressedBodies(t *testing.T) {
 	s.await("mailer.failed", 3)
 	r := s.do("failed", "list", "mailer", "--search=customer-42")
 	assert.Contains(t, r.out, "customer-42")
-	assert.Contains(t, r.err, "The command skipped 1 message because the body could not be searched.")
+	assert.Contains(t, r.err, "The command skipped 1 message that could not be searched.")
 	assert.Contains(t, s.do("failed", "list", "mailer", "-o", "json").out, `"text": "\"customer-41\""`)
 	assert.Equal(t, `"customer-41"`, rowsOf(t, s.do("failed", "list", "mailer", "-o", "csv"))[0]["body"])
 
