@@ -251,10 +251,6 @@ func (h *handler) timersWithKey(ctx context.Context, destination, key string) ([
 	return slices.DeleteFunc(entries, func(e timer.Entry) bool { return e.Key != key }), err
 }
 
-// isMovable reports whether a timer's due time can be changed. The timer must be waiting, and must
-// not have been resent by an operator. A resent timer still has the Error of its last attempt.
-func isMovable(e timer.Entry) bool { return isWaiting(e) && e.Error == "" }
-
 func isWaiting(e timer.Entry) bool    { return e.Attempts == 0 }
 func isBeingSent(e timer.Entry) bool  { return e.Attempts > 0 && !e.Unsendable }
 func isUnsendable(e timer.Entry) bool { return e.Unsendable }

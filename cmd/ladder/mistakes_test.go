@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -44,7 +45,7 @@ func TestAChangeRefusesEmptyFlags(t *testing.T) {
 		"move --to-levels 3 --to-queue-type=",
 		"declare --exchange events --exchange=",
 	} {
-		flag := line[strings.LastIndex(line[:strings.Index(line, "=")], "--"):strings.Index(line, "=")]
+		flag := strings.TrimRight(regexp.MustCompile(`--[a-z-]+=( |$)`).FindString(line), "= ")
 		assertRefused(t, command(t, strings.Fields(line+closedServers)...), flag+` "": must not be empty`)
 	}
 }
