@@ -55,7 +55,8 @@ func containsWholeNumbers(text, needle []byte) bool {
 			return false
 		}
 		start += i
-		before, after := text[:start], text[start+len(needle):]
+		before := text[:start]
+		after := text[start+len(needle):]
 		cutsAtStart := beginsWithDigit(needle) && endsWithDigit(bytes.TrimSuffix(before, decimalPoint))
 		cutsAtEnd := endsWithDigit(needle) && restOfNumber.Match(after)
 		if !cutsAtStart && !cutsAtEnd {

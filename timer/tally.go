@@ -56,7 +56,9 @@ func (internals) Tally(ctx context.Context, t *Timers, db DB, destination, prefi
 		mark uint64
 	}
 	var all []counted
-	err = t.eachWithPrefix(ctx, db, destination, prefix, func(e Entry) { all = append(all, counted{e.Due.UnixMicro(), e.mark()}) })
+	err = t.eachWithPrefix(ctx, db, destination, prefix, func(e Entry) {
+		all = append(all, counted{due: e.Due.UnixMicro(), mark: e.mark()})
+	})
 	if err != nil {
 		return 0, "", err
 	}
@@ -82,7 +84,8 @@ func parseTally(tally string) (marks []uint64, sum uint64, err error) {
 	for mark := range slices.Chunk(encoded, markBytes) {
 		marks = append(marks, binary.BigEndian.Uint64(mark))
 	}
-	marks, sum = marks[:len(marks)-1], marks[len(marks)-1]
+	sum = marks[len(marks)-1]
+	marks = marks[:len(marks)-1]
 	slices.Sort(marks)
 	return marks, sum, nil
 }
