@@ -29,7 +29,16 @@ var ErrInsideNumber = errors.New("ladder: the text matches only inside a longer 
 type numberGuard struct {
 	// The embedded Acknowledger lets a guard take that field's place in a ladder.Delivery.
 	amqp.Acknowledger
-	isInsideNumber atomic.Bool // atomic, because the caller can keep and share the message
+	// isInsideNumber is a closure, so that a program that prints the message reaches no shared state.
+	isInsideNumber func() *atomic.Bool
+}
+
+func newNumberGuard() *numberGuard {
+	var isInsideNumber atomic.Bool // atomic, because the caller can keep and share the message
+	return &numberGuard{
+		Acknowledger:   wire.RefusingAcknowledger(ladder.ErrSettledByRun),
+		isInsideNumber: func() *atomic.Bool { return &isInsideNumber },
+	}
 }
 
 // guardOf returns the guard of a failed message, or nil.
@@ -40,7 +49,7 @@ func guardOf(d *ladder.Delivery) *numberGuard {
 
 // check returns an error if a chosen message must stay.
 func (g *numberGuard) check(messageID string, chosen bool) error {
-	if chosen && g.isInsideNumber.Load() {
+	if chosen && g.isInsideNumber().Load() {
 		return fmt.Errorf("%w: %s stays", ErrInsideNumber, wire.DescribeMessage(messageID))
 	}
 	return nil

@@ -37,7 +37,7 @@ func TestAFilterReportsAMatchInsideANumber(t *testing.T) {
 		{"tenant: 4711", "", false},
 	} {
 		for _, allowed := range []bool{false, true} {
-			m := Delayed{guard: new(numberGuard)}
+			m := Delayed{guard: newNumberGuard()}
 			m.Message = amqp.Publishing{Body: []byte(c.body), Headers: amqp.Table{"tenant": int32(4711)}}
 			assert.True(t, Filter{Text: c.text, InsideNumbers: allowed}.Delayed(m), c)
 			assert.False(t, Filter{Except: c.text}.Delayed(m), c)

@@ -73,7 +73,7 @@ func (o *Operator) StopDelayed(ctx context.Context, config ScanConfig, choose fu
 	}
 	var left Result
 	chooseGuarded := func(m Delayed) bool {
-		m.guard = new(numberGuard)
+		m.guard = newNumberGuard()
 		chosen := choose(m)
 		if err := m.guard.check(m.MessageID, chosen); err != nil {
 			left.addError(err)

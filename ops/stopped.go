@@ -133,7 +133,7 @@ func (o *Operator) DropStopped(ctx context.Context, note string, choose func(Del
 				return d.Destination, true, nil
 			}
 			m := o.newDelayed(routes, address, d)
-			m.guard = new(numberGuard)
+			m.guard = newNumberGuard()
 			chosen := choose(m)
 			return d.Destination, chosen, m.guard.check(m.MessageID, chosen)
 		})
