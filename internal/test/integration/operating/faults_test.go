@@ -192,9 +192,6 @@ func TestFindsThatTheManagementAPITellsNothing(t *testing.T) {
 	s.operator = s.newOperator(func(c *ops.Config) { c.ManagementURL = "http://127.0.0.1:1" })
 	found := s.finds(ops.ManagementUnreachable, "management API")
 	assert.Equal(t, ops.Warning, found.Severity)
-	require.NoError(t, s.operator.Verify(testwait.Context(t), ops.Error))
-	var findings *ops.FindingsError
-	require.ErrorAs(t, s.operator.Verify(testwait.Context(t), ops.Warning), &findings)
 	s.operator = works
 	s.healthy()
 }

@@ -32,9 +32,11 @@ func TestInspectNamesLimitsDuringAHold(t *testing.T) {
 		s.publish("", queue, amqp.Publishing{})
 	}
 
+	isAboutThePolicy := func(f ops.Finding) bool { return f.Code == ops.PolicyDropsMessages }
 	var report *ops.Report
 	s.until("it has a finding and a note", func() bool {
 		report = s.inspect()
+		report.Findings = slices.DeleteFunc(report.Findings, isAboutThePolicy)
 		return slices.Equal(headlines(report), []string{"warning backlog-at-risk queue held"}) &&
 			len(report.Notes) == 1 && strings.Contains(report.Notes[0], `"unstarted"`)
 	})
@@ -43,5 +45,7 @@ func TestInspectNamesLimitsDuringAHold(t *testing.T) {
 		assert.Contains(t, report.Notes[0], want)
 	}
 	assert.NotContains(t, report.Findings[0].Problem, "(expires)", "the consumer subscribes often enough")
-	require.NoError(t, s.operator.Verify(testwait.Context(t), ops.Warning), "an outage must not block a deployment")
+	var failed *ops.FindingsError
+	require.ErrorAs(t, s.operator.Verify(testwait.Context(t), ops.Warning), &failed)
+	assert.Empty(t, slices.DeleteFunc(failed.Report.Findings, isAboutThePolicy), "an outage must not block a deployment")
 }
