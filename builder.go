@@ -64,11 +64,37 @@ func (p *builder) buildAt(ctx context.Context, calledAt time.Time, m Message, op
 	case m.Delay != 0:
 		out.validationErr = fmt.Errorf("%w: both Delay %v and At %v are set", ErrInvalidMessage, m.Delay, m.At)
 	}
-	p.fill(ctx, out, m.Publishing, amqp.Table{HeaderNotBefore: out.notBefore.UnixMilli()})
+	headers := amqp.Table{HeaderNotBefore: out.notBefore.UnixMilli()}
+	deadline := earlier(m.Deadline, o.deadline)
+	hasDeadline := !deadline.IsZero() && deadline.Before(endOfTime)
+	if hasDeadline {
+		headers[HeaderDeadline] = deadline.UnixMilli()
+	}
+	if key := timerKeyIn(m.Publishing.Headers); key != "" && o.split != nil {
+		headers[HeaderTimerKey] = key
+	}
+	p.fill(ctx, out, m.Publishing, headers)
 	if o.slackGiven {
 		out.slack = o.slack
 	}
+	if hasDeadline {
+		out.limitSlack(deadline)
+	}
 	return out
+}
+
+// A deadline from endOfTime on means never. It could overflow an int64 of milliseconds.
+var endOfTime = time.Date(10000, time.January, 1, 0, 0, 0, 0, time.UTC)
+
+// earlier returns the earlier of two limits. The zero time is no limit.
+func earlier(a, b time.Time) time.Time {
+	switch {
+	case a.IsZero():
+		return b
+	case b.IsZero() || a.Before(b):
+		return a
+	}
+	return b
 }
 
 // errZeroTime is the error of PublishAt for the zero time, which it calls the year 0.
@@ -110,7 +136,7 @@ func (p *builder) rebuildForOperator(ctx context.Context, m wire.Republished) *o
 // rebuildReplayed prepares a failed message to start afresh in a consumer's queue.
 func (p *builder) rebuildReplayed(ctx context.Context, m wire.Republished) *outgoing {
 	out := p.newOutgoing(fromOperator, target{kind: wire.ToQueue, name: m.Queue}, time.Now())
-	_, origin := p.ladder.parse(*m.Received)
+	received, origin := p.ladder.parse(*m.Received)
 	// A consumer restores a signed UserId, but only from the ladder's headers and for the same body.
 	isSigned := origin.Proof != ""
 	hasUser := isSigned || m.Received.UserId != ""
@@ -122,6 +148,9 @@ func (p *builder) rebuildReplayed(ctx context.Context, m wire.Republished) *outg
 		return out
 	}
 	headers := amqp.Table{HeaderDestination: m.Destination, HeaderNotBefore: m.NotBefore.UnixMilli()}
+	if received.TimerKey != "" {
+		headers[HeaderTimerKey] = received.TimerKey
+	}
 	origin.User = cmp.Or(origin.User, m.Received.UserId)
 	if !staysSigned {
 		origin.Proof = "" // or a later correction would stay for a UserId that is already lost
@@ -210,6 +239,9 @@ func (p *builder) refill(ctx context.Context, out *outgoing, d *amqp.Delivery, n
 func (p *builder) fill(ctx context.Context, out *outgoing, msg amqp.Publishing, ladderHeaders amqp.Table) {
 	if out.validationErr == nil && !out.target.isQueue() {
 		out.validationErr = p.address(out)
+	}
+	if out.target.userExchange != "" {
+		delete(ladderHeaders, HeaderTimerKey) // it can be personal data, and anybody can subscribe
 	}
 	if out.isRepublished() && msg.MessageId == "" {
 		msg.MessageId = wire.NewPlaceholderID()

@@ -53,7 +53,7 @@ func (out *outgoing) headerReserve() int {
 
 // checkFrame rejects a message if its headers, and those that are added on the way, do not fit into
 // one frame. Brokers deliver such a message anyway, and amqp091-go then closes the consumer's
-// connection.
+// connection. If only the timer key is in the way, checkFrame drops that header instead.
 func (out *outgoing) checkFrame(added int) error {
 	if len(out.original.keys) > 0 {
 		added += table.Size(amqp.Table{"BCC": wire.Array(out.original.keys)})
@@ -61,11 +61,26 @@ func (out *outgoing) checkFrame(added int) error {
 	if out.ZeroPriority {
 		added++
 	}
-	if out.frameSize > 0 && out.headerSize+added > out.frameSize {
-		return fmt.Errorf("%w: its headers have %d bytes; with the headers added on the way they do not fit into a frame of %d",
-			ErrInvalidMessage, out.headerSize, out.frameSize)
+	excess := out.headerSize + added - out.frameSize
+	switch {
+	case out.frameSize == 0 || excess <= 0:
+		return nil
+	case excess <= out.timerKeySize():
+		delete(out.Publishing.Headers, HeaderTimerKey)
+		out.headerSize = wire.FrameSize(&out.Publishing)
+		return nil
 	}
-	return nil
+	return fmt.Errorf("%w: its headers have %d bytes; with the headers added on the way they do not fit into a frame of %d",
+		ErrInvalidMessage, out.headerSize, out.frameSize)
+}
+
+// timerKeySize returns the bytes that HeaderTimerKey takes in the frame.
+func (out *outgoing) timerKeySize() int {
+	key, ok := out.Publishing.Headers[HeaderTimerKey]
+	if !ok {
+		return 0
+	}
+	return table.Size(amqp.Table{HeaderTimerKey: key}) - table.Size(amqp.Table{})
 }
 
 // routeSize estimates the size of the headers that a message gets on a route with the given routing

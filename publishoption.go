@@ -19,7 +19,17 @@ type PublishOption interface {
 // round a delay of 60 s up to 64 s, the slack must be just over 4 s.
 func WithSlack(slack time.Duration) PublishOption { return slackOption(slack) }
 
+// WithDeadline sets the time from which a message must not be handled any more. A [Consumer] then
+// does not call its handler, and sends the message to the failed queue with [ErrTooOld]. A retry
+// that would be due at or after the deadline goes there at once. See Delivery.Expires.
+//
+// The zero time means no deadline. A deadline in the past, or before the due time, is no error: the
+// message fails when it arrives. If Message.Deadline is set too, the earlier one counts. RabbitMQ
+// does not enforce the deadline, so a plain consumer must check [HeaderDeadline] itself.
+func WithDeadline(deadline time.Time) PublishOption { return deadlineOption(deadline) }
+
 type publishOptions struct {
+	deadline   time.Time
 	slack      time.Duration
 	slackGiven bool // if false, Config.Slack applies
 	wholeDelay bool
@@ -35,10 +45,17 @@ func (o slackOption) applyPublish(p publishOptions) publishOptions {
 	return p
 }
 
+type deadlineOption time.Time
+
+func (o deadlineOption) applyPublish(p publishOptions) publishOptions {
+	p.deadline = time.Time(o)
+	return p
+}
+
 // The remaining options are for the other packages of this repository; see inside.go.
 
 // splitOption takes each message's exchange and routing key from its destination. For an ordinary
-// destination, it returns no exchange.
+// destination, it returns no exchange. Only relays use the option, so it also keeps HeaderTimerKey.
 type splitOption func(destination string) (exchange, key string)
 
 func (o splitOption) applyPublish(p publishOptions) publishOptions {

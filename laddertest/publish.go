@@ -105,6 +105,10 @@ type Published struct {
 	// Exchange is your exchange, if the message was published to one. Destination is then the
 	// routing key. Exchange is empty for a retry or a failed message, which goes only to Queue.
 	Exchange string
+	// Deadline is the time from [ladder.WithDeadline] or from a timer, to the millisecond, or zero.
+	Deadline time.Time
+	// TimerKey is the message's Delivery.TimerKey.
+	TimerKey string
 }
 
 // Published returns all messages sent so far, in order. That includes retries, and the messages
@@ -162,6 +166,10 @@ func (b *Broker) accept(exchange, key string, msg amqp.Publishing, consumerQueue
 	if ms, ok := msg.Headers[ladder.HeaderNotBefore].(int64); ok {
 		record.NotBefore = time.UnixMilli(ms)
 	}
+	if ms, ok := msg.Headers[ladder.HeaderDeadline].(int64); ok {
+		record.Deadline = time.UnixMilli(ms)
+	}
+	record.TimerKey, _ = msg.Headers[ladder.HeaderTimerKey].(string)
 	if exchange != "" {
 		record.Delay = max(record.NotBefore.Sub(now.Truncate(time.Millisecond)), 0)
 	}
