@@ -192,8 +192,9 @@ SELECT (SELECT count(*) FROM moved), coalesce(delay, 0) FROM longest`
 )
 
 // CancelAll is [Timers.Cancel] for all timers whose keys begin with prefix. It deletes all of them
-// or none. The prefix is literal text, so end it with a separator: "order:4" also selects
-// "order:42". For an empty prefix, the error wraps [ErrInvalidKey].
+// or none. The prefix is literal text, and must end in a separator, which is any character but a
+// letter or a digit: "order:4:" is valid, but "order:4" would also select "order:42". For such a
+// prefix or an empty one, the error wraps [ErrInvalidKey].
 //
 // An unsendable timer is deleted too. It counts as TooLate if an earlier attempt may have delivered
 // the message.
@@ -201,7 +202,7 @@ SELECT (SELECT count(*) FROM moved), coalesce(delay, 0) FROM longest`
 // CancelAll ends no schedules. Use [Timers.EndRepeat] to end one. [Timers.SyncSchedules] with an
 // empty list ends all schedules with a prefix, whatever their destination.
 func (t *Timers) CancelAll(ctx context.Context, db DB, destination, prefix string) (Changes, error) {
-	if err := checkSelection(destination, prefix); err != nil {
+	if err := t.checkPrefix(ctx, db, destination, prefix); err != nil {
 		return Changes{}, err
 	}
 	return t.store.DeletePrefix(ctx, db, destination, prefix)
@@ -220,7 +221,7 @@ func (p postgres) DeletePrefix(ctx context.Context, db DB, destination, prefix s
 // [ladder.ErrDelayTooLong]. After an error from the database, the timers may have moved, and a
 // retry would move them again. Use a transaction to avoid moving them twice.
 func (t *Timers) MoveAll(ctx context.Context, db DB, destination, prefix string, by time.Duration) (Changes, error) {
-	if err := checkSelection(destination, prefix); err != nil {
+	if err := t.checkPrefix(ctx, db, destination, prefix); err != nil {
 		return Changes{}, err
 	}
 	horizon := t.config.Horizon.Microseconds()

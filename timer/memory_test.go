@@ -70,6 +70,9 @@ func (c *caller) key() string {
 	return oneOf(c, "a", "a:1", "a:2", "a:Ä", "aK", "a"+kelvin, "B%", "ä")
 }
 
+// prefix returns a prefix for a change. Most keys lack a separator at their end, and are refused.
+func (c *caller) prefix(key string) string { return oneOf(c, "a:", "a:", "a:", "B%", "a", key) }
+
 func (c *caller) hours() time.Duration {
 	return oneOf[time.Duration](c, -2, -1, 0, 0, 1, 2, 5000) * time.Hour
 }
@@ -110,10 +113,10 @@ func (c *caller) changeTimers(ctx context.Context, destination, key string) []an
 		verdict, err := c.timers.Move(ctx, c.db, destination, key, c.start.Add(c.hours()))
 		return []any{call, verdict, err}
 	case "CancelAll":
-		changes, err := c.timers.CancelAll(ctx, c.db, destination, key)
+		changes, err := c.timers.CancelAll(ctx, c.db, destination, c.prefix(key))
 		return []any{call, changes, err}
 	case "MoveAll":
-		changes, err := c.timers.MoveAll(ctx, c.db, destination, key, c.hours())
+		changes, err := c.timers.MoveAll(ctx, c.db, destination, c.prefix(key), c.hours())
 		return []any{call, changes, err != nil} // the error has the exact delay
 	case "Resend":
 		n, err := c.timers.Resend(ctx, c.db, destination, oneOf(c, key, ""))
@@ -143,7 +146,7 @@ func (c *caller) changeSchedules(ctx context.Context, destination, key string) [
 		result, err = c.timers.Repeat(ctx, c.db, c.recurring(destination, key))
 	case "SyncSchedules":
 		list := []timer.Recurring{c.recurring(destination, key), c.recurring("mail", "a:1"), c.recurring("mail.x", c.key())}
-		synced, err := c.timers.SyncSchedules(ctx, c.db, oneOf(c, "a", "a:", key), list[:c.IntN(4)])
+		synced, err := c.timers.SyncSchedules(ctx, c.db, c.prefix(key), list[:c.IntN(4)])
 		return []any{call, synced, synced.Changed == nil, synced.Ended == nil, err}
 	case "EndRepeat":
 		result, err = c.timers.EndRepeat(ctx, c.db, destination, key)

@@ -78,7 +78,7 @@ func TestStoredRunsWaitForMigrate(t *testing.T) {
 	s := withClock(newSiteOfVersion2(t), "2021-02-15T03:00Z")
 	s.run(storeScheduleOfVersion2)
 	require.Equal(t, timer.Status{Overdue: 3 * time.Hour, NeedsMigrate: true, SchedulesBlocked: true}, s.status())
-	_, err := s.timers.SyncSchedules(t.Context(), s.pool, "a", nil)
+	_, err := s.timers.SyncSchedules(t.Context(), s.pool, "a:", nil)
 	require.ErrorContains(t, err, "call Migrate")
 
 	logged := make(brokertest.Log, 100)

@@ -205,7 +205,7 @@ func TestCallsWithAPrefixReadNoOtherDeadKeys(t *testing.T) {
 	explained := s.explained()
 	for _, inFlight := range []int{0, 10} {
 		s.analyzeOutbox(inFlight)
-		for _, prefix := range []string{"0:", "0\x7f", "0é"} {
+		for _, prefix := range []string{"0:", "0\x7f", "0×"} {
 			explained.usePrefix(prefix)
 		}
 	}

@@ -325,12 +325,10 @@ type Synced struct {
 // schedules whose keys begin with prefix, as [Timers.EndRepeat] does. So an empty list deletes all
 // schedules with the prefix. The changes are atomic.
 //
-// The prefix is literal text, so end it with a separator: "tenant-1" also deletes the schedules of
-// "tenant-10", but "tenant-1:" does not. The prefix must not be empty, and each key must begin with
-// it. A key must not occur twice with the same destination. The errors for these rules wrap
-// [ErrInvalidKey]. If a schedule is invalid, nothing is sent to the database, and the error names
-// the schedule's index and key. The limits are those of [Timers.ScheduleMany]: [MaxBatch] schedules
-// and 64 MiB.
+// The prefix must end in a separator, as for [Timers.CancelAll], and each key must begin with the
+// prefix. A key must not occur twice with the same destination. The errors for these rules wrap
+// [ErrInvalidKey]. If a schedule is invalid, nothing is stored, and the error names the schedule's
+// index and key. The limits are those of [Timers.ScheduleMany]: [MaxBatch] schedules and 64 MiB.
 //
 // Each replica of a program can call SyncSchedules at each start. Calls with the same prefix wait
 // for each other, and cannot deadlock. The last call wins, even if it comes from an outdated
@@ -338,15 +336,19 @@ type Synced struct {
 // schedules then stay until the next call.
 func (t *Timers) SyncSchedules(ctx context.Context, db DB, prefix string, schedules []Recurring) (Synced, error) {
 	records, err := t.checkSync(prefix, schedules)
+	if errors.Is(err, errNoSeparator) && len(schedules) == 0 {
+		return Synced{}, t.storedSchedulesError(ctx, db, prefix)
+	}
 	if err != nil {
 		return Synced{}, err
 	}
 	return t.store.ReplaceSchedules(ctx, db, prefix, records)
 }
 
+// checkSync validates a list of schedules and their prefix, without the database.
 func (t *Timers) checkSync(prefix string, schedules []Recurring) ([]storage.Recurring, error) {
-	if prefix == "" || len(prefix) > maxScheduleKeyBytes || !isText(prefix) {
-		return nil, fmt.Errorf("%w: %.300q: the prefix must have 1 to %d bytes of %s", ErrInvalidKey, prefix, maxScheduleKeyBytes, textRule)
+	if err := checkSchedulePrefix(prefix, schedules); err != nil {
+		return nil, err
 	}
 	if len(schedules) > MaxBatch {
 		return nil, fmt.Errorf("%w: %d schedules in one call, MaxBatch is %d", ladder.ErrMessageTooLarge, len(schedules), MaxBatch)

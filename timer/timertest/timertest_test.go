@@ -227,13 +227,13 @@ func TestOtherGoroutinesScheduleAndCancel(t *testing.T) {
 func TestTimesBeforeTheStartOfTheClock(t *testing.T) {
 	run(t, func(s *site) {
 		at := func(at time.Time) error {
-			_, err := s.timers.Schedule(s.Context(), nil, timer.Timer{Destination: "mail", Key: "k" + at.String(), At: at})
+			_, err := s.timers.Schedule(s.Context(), nil, timer.Timer{Destination: "mail", Key: "k:" + at.String(), At: at})
 			return err
 		}
 		require.NoError(s, at(start.Add(time.Hour).In(must(time.LoadLocation("America/New_York")))))
 		require.NoError(s, at(start.Add(-time.Minute)))
 		require.ErrorIs(s, at(time.Unix(0, 0)), ladder.ErrInvalidMessage)
-		must(s.timers.MoveAll(s.Context(), nil, "mail", "k", -time.Minute))
+		must(s.timers.MoveAll(s.Context(), nil, "mail", "k:", -time.Minute))
 		s.Drain()
 		require.Equal(s, []time.Duration{0, 59 * time.Minute}, s.at)
 		require.Equal(s, 2*time.Minute, s.got[0].Lateness)
@@ -487,8 +487,8 @@ func TestManyTimersAndSchedules(t *testing.T) {
 			key := strconv.Itoa(i) + ":"
 			s.repeat(timer.Recurring{Key: key, Cron: "@daily"})
 			s.schedule(key+"kept", day-time.Duration(i)*time.Second)
-			s.schedule(key+"cancelled", time.Hour)
-			require.Equal(s, 1, must(s.timers.CancelAll(s.Context(), nil, "mail", key+"c")).Changed)
+			s.schedule(key+"cancelled:1", time.Hour)
+			require.Equal(s, 1, must(s.timers.CancelAll(s.Context(), nil, "mail", key+"cancelled:")).Changed)
 		}
 		s.Drain()
 		require.Len(s, s.got, 2*n)
