@@ -154,22 +154,52 @@ func filterByName(x *index, f timer.Filter) (rows []*row) {
 		all = withPrefix(x, f.Destination, f.Prefix, "")
 	}
 	for r := range all {
-		if strings.HasPrefix(r.key, f.Prefix) && containsFold(r.key, f.Contains) {
+		if r.matchesName(f) {
 			rows = append(rows, r)
 		}
 	}
 	return rows
 }
 
+func (r *row) matchesName(f timer.Filter) bool {
+	inDestination := f.Destination == "" || r.destination == f.Destination
+	return inDestination && strings.HasPrefix(r.key, f.Prefix) && containsFold(r.key, f.Contains)
+}
+
 func (r *row) dueBefore(until time.Time) bool { return until.IsZero() || r.due.Before(until) }
 
+// matchesState reports whether a timer meets the conditions of f that matchesName ignores.
+func (r *row) matchesState(f timer.Filter) bool {
+	if f.Unsendable && !r.unsendable {
+		return false
+	}
+	return !r.due.Before(f.Since) && r.dueBefore(f.Until)
+}
+
 func (m *memory) filterTimers(f timer.Filter) []*row {
-	return slices.DeleteFunc(filterByName(&m.timers, f), func(r *row) bool {
-		if f.Unsendable && !r.unsendable {
-			return true
+	return slices.DeleteFunc(filterByName(&m.timers, f), func(r *row) bool { return !r.matchesState(f) })
+}
+
+// dueCandidates returns timers in the order of ListDue. They include all that match f and follow
+// after. If few timers have the destination and the prefix of f, sorting those timers is cheaper
+// than searching for them among all others.
+func (m *memory) dueCandidates(f timer.Filter, after *row) iter.Seq[*row] {
+	const few = 1000
+	if after.due.Before(f.Since) {
+		after = &row{due: f.Since}
+	}
+	if f.Destination == "" {
+		return m.timersByDue.from(after)
+	}
+	var rows []*row
+	for r := range withPrefix(&m.timers, f.Destination, f.Prefix, "") {
+		if len(rows) == few {
+			return m.timersByDue.from(after)
 		}
-		return r.due.Before(f.Since) || !r.dueBefore(f.Until)
-	})
+		rows = append(rows, r)
+	}
+	slices.SortFunc(rows, compareByDue)
+	return slices.Values(rows)
 }
 
 func compareByDue(a, b *row) int {
@@ -184,10 +214,14 @@ func compareByDue(a, b *row) int {
 func (m *memory) DuePage(ctx context.Context, _ timer.DB, f timer.Filter, o timer.DueOptions) ([]timer.DueEntry, error) {
 	return withLock(ctx, m, func() ([]timer.DueEntry, error) {
 		after := &row{due: o.After.Due, destination: o.After.Destination, key: o.After.Key, id: o.After.MessageID}
-		rows := slices.DeleteFunc(m.filterTimers(f), func(r *row) bool { return compareByDue(r, after) <= 0 })
-		slices.SortFunc(rows, compareByDue)
 		entries := []timer.DueEntry{}
-		for _, r := range rows[:min(len(rows), o.Limit)] {
+		for r := range m.dueCandidates(f, after) {
+			if len(entries) == o.Limit || !r.dueBefore(f.Until) {
+				break
+			}
+			if compareByDue(r, after) <= 0 || !r.matchesName(f) || !r.matchesState(f) {
+				continue
+			}
 			e := timer.DueEntry{Destination: r.destination, Entry: r.entry(), Size: len(r.body)}
 			if o.BodyBytes > 0 {
 				e.ContentType = r.contentType
