@@ -47,6 +47,9 @@ type Recurring struct {
 	Cron string
 	// Zone is the time zone of Cron, such as "Europe/Berlin". Defaults to "UTC", unless Cron begins
 	// with a zone, as in "CRON_TZ=Europe/Berlin".
+	//
+	// "EST" and "MST" have no daylight saving time, so they are refused, unless the schedule is
+	// already stored with that zone. Name a place instead, such as "America/New_York".
 	Zone string
 	// SkipLate is how late a run may be when a relay finds it, for example after an outage. The
 	// relay drops older runs, and no [Span] covers their time. A run can still become late in its
@@ -63,7 +66,8 @@ const maxNextRuns = 10_000
 
 // NextRuns returns the first n runs of a schedule after a time, in the schedule's zone. NextRuns
 // needs no database, and looks only at Cron and Zone. Use it to validate these fields, or to show
-// the runs to a user before you call [Timers.Repeat].
+// the runs to a user before you call [Timers.Repeat]. NextRuns accepts the zones "EST" and "MST",
+// because a stored schedule can have them, but Repeat refuses them for other schedules.
 //
 // The error wraps [ErrInvalidSchedule], or [ladder.ErrInvalidConfig] if n is not from 1 to 10,000.
 func (r Recurring) NextRuns(after time.Time, n int) ([]time.Time, error) {
@@ -100,6 +104,9 @@ func (r Recurring) NextRuns(after time.Time, n int) ([]time.Time, error) {
 func (t *Timers) Repeat(ctx context.Context, db DB, r Recurring) (changed bool, err error) {
 	record, err := t.checkRecurring(r)
 	if err != nil {
+		return false, err
+	}
+	if err := t.checkZones(ctx, db, []storage.Recurring{record}); err != nil {
 		return false, err
 	}
 	return t.store.PutSchedule(ctx, db, record)
@@ -328,7 +335,7 @@ type Synced struct {
 // The prefix must end in a separator, as for [Timers.CancelAll], and each key must begin with the
 // prefix. A key must not occur twice with the same destination. The errors for these rules wrap
 // [ErrInvalidKey]. If a schedule is invalid, nothing is stored, and the error names the schedule's
-// index and key. The limits are those of [Timers.ScheduleMany]: [MaxBatch] schedules and 64 MiB.
+// key. The limits are those of [Timers.ScheduleMany]: [MaxBatch] schedules and 64 MiB.
 //
 // Each replica of a program can call SyncSchedules at each start. Calls with the same prefix wait
 // for each other, and cannot deadlock. The last call wins, even if it comes from an outdated
@@ -340,6 +347,9 @@ func (t *Timers) SyncSchedules(ctx context.Context, db DB, prefix string, schedu
 		return Synced{}, t.storedSchedulesError(ctx, db, prefix)
 	}
 	if err != nil {
+		return Synced{}, err
+	}
+	if err := t.checkZones(ctx, db, records); err != nil {
 		return Synced{}, err
 	}
 	return t.store.ReplaceSchedules(ctx, db, prefix, records)
