@@ -64,9 +64,23 @@ func (s Schedule) checkAmbiguity(words []string, prefixed bool) error {
 		"to run on both kinds of day, store two schedules; for the first Monday of a month, write * as the day and MON#1", quote(day), quote(weekday), both)
 }
 
+// parseWithAnyYear parses the six fields before Quartz's year "*", which restricts nothing.
+func parseWithAnyYear(words []string, prefixed bool) (Schedule, error) {
+	if weekday := words[5]; numberedWeekdayPattern.MatchString(weekday) {
+		return Schedule{}, invalidError(weekdayField.name, weekday,
+			errors.New("must be written with names, such as MON, if a year follows, because 1 is Sunday in Quartz and Monday here"))
+	}
+	s, err := parseFields(words)
+	if err != nil {
+		return s, err
+	}
+	return s, s.checkAmbiguity(words, prefixed)
+}
+
 var (
-	weekOrDayPattern      = regexp.MustCompile(`#\d+,\d+(,|$)`)
-	weekdayNumbersPattern = regexp.MustCompile(`^[1-7][1-7,-]*$`)
+	numberedWeekdayPattern = regexp.MustCompile(`(^|[,-])\d`)
+	weekOrDayPattern       = regexp.MustCompile(`#\d+,\d+(,|$)`)
+	weekdayNumbersPattern  = regexp.MustCompile(`^[1-7][1-7,-]*$`)
 )
 
 func isRestricted(word string) bool { return word != "*" && word != "?" && word != "*/1" }

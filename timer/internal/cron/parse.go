@@ -31,8 +31,9 @@ var errFieldCount = errors.New("must have 5 fields (minute, hour, day of month, 
 // Parse returns the schedule of an expression in a zone. If zone is empty, Parse uses the
 // expression's CRON_TZ prefix, or else UTC.
 //
-// Parse accepts the syntax of crontab(5), with the extensions of robfig/cron and Spring. It refuses
-// an expression that uses an extension if well-known cron dialects disagree on the meaning.
+// Parse accepts the syntax of crontab(5), with the extensions of robfig/cron and Spring, and
+// Quartz's year "*". It refuses an expression that uses an extension if well-known cron dialects
+// disagree on the meaning.
 //
 // Expressions are stored, so the meaning of an expression that Parse accepts must never change.
 func Parse(expression, zone string) (Schedule, error) {
@@ -101,6 +102,9 @@ func parse(words []string, zone *time.Location, prefixed bool) (Schedule, error)
 	case first[0] == '@':
 		return Schedule{}, errors.New("must be @yearly, @annually, @monthly, @weekly, @daily, @midnight, @hourly, " +
 			`an interval such as "@every 5m", or 5 fields`)
+	}
+	if len(words) == 7 && words[6] == "*" && !isProse(words) {
+		return parseWithAnyYear(words[:6], prefixed)
 	}
 	s, err := parseFields(words)
 	if err != nil && isProse(words) {

@@ -46,6 +46,11 @@ var spellings = []struct{ expression, same string }{
 	{"0 0 ? * 0-2", "0 0 * * SUN-TUE"}, // Quartz has no 0
 	{"0 0 ? * 1-7", "0 0 * * *"},
 	{"0 30 8 1 * ?", "30 8 1 * *"},
+	{"0 0/5 * 1/1 * ? *", "*/5 * * * *"},
+	{"0 0 12 ? * MON-FRI *", "0 12 * * 1-5"},
+	{"TZ=UTC 30 0 2 L * ? *", "30 0 2 L * *"},
+	{"0 15 10 ? * FRI#3 *", "15 10 * * 5#3"},
+	{"0 0 9 * * * *", "0 9 * * *"},
 	{"0 0 9 1 1 *", "0 9 1 JAN *"},
 	{"TZ=UTC 0 9 13 * FRI", "0 9 13 * 5"},
 	{"0 0 9 * * 1-5", "0 9 * * MON-FRI"},
@@ -81,6 +86,7 @@ const (
 	wholeDays   = ": d and w follow the calendar, so they need a whole number and no other unit; write 10d, or for elapsed time 36h"
 	firstRun    = ": must be a date from 1970 to 2999, such as 2027-01-04 or 2027-01-04 09:00; it has no offset, because it is read in Zone"
 	moveTheZone = "; move it to Zone; if you only delete it, the schedule runs in UTC"
+	numbered    = ": must be written with names, such as MON, if a year follows, because 1 is Sunday in Quartz and Monday here"
 	sundayIsOne = "; write the weekday as a name, because 1 is Sunday there and Monday here"
 )
 
@@ -159,11 +165,18 @@ var mistakes = []struct{ expression, rule string }{
 	{"0 9 * * MON#2,4", `weekday "MON#2,4": a number after the comma can mean a week or a weekday; write each item in full, such as MON#2,MON#4 or MON#2,THU`},
 	{"0 9 * * 1-5 *", `"1-5" means months if the 6 fields begin with a second, as in Spring, but weekdays if they end in a year, as in AWS; ` +
 		"write months as names, such as JAN, or leave out the year and write weekdays as names, such as MON"},
-	{"0 0 9 * * 2 *", quartzYear + everyYear + sundayIsOne},
+	{"0 0 9 * * 2 *", `weekday "2"` + numbered},
+	{"0 0 9 ? * MON,6L *", `weekday "MON,6L"` + numbered},
+	{"0 0 9 ? * MON-6 *", `weekday "MON-6"` + numbered},
+	{"0 9 * * * 0 *", `weekday "0"` + numbered},
+	{"0 0 25 * * ? *", `hour "25": must be from 0 to 23`},
+	{"0 0 9 1-7 * MON *", `day of month "1-7" with weekday "MON": in Spring` + bothOrOne},
+	{"0 0 9 ? * 2 2027", quartzYear + noYears + sundayIsOne},
+	{"0 0 12 * * ? */2", quartzYear + noYears},
+	{"0 0 12 * * ? * *", fiveFields + ", not 8; a schedule has no user, command or comment"},
 	{"0 12 * * ? *", awsYear + everyYear},
 	{"0 9 ? * 2-6 *", awsYear + everyYear + sundayIsOne},
 	{"0 9 1 1 ? 2027", awsYear + noYears},
-	{"0 0 12 1/1 * ? *", quartzYear + everyYear},
 	{"0 0 12 * * ? 2027-2030", quartzYear + noYears},
 	{"0 0 25 * * *", `hour "25": must be from 0 to 23 (6 fields begin with a second here, as in Spring; if the last one is a year, leave it out)`},
 	{"0 9 * * * 30", `weekday "30": must be from 0 to 7` + orName + "MON (6 fields begin with a second here, as in Spring; if the last one is the second, as in croniter, move it to the front)"},
