@@ -18,16 +18,20 @@ import (
 // docs: begin
 
 // daily handles the runs of the schedule "0 6 * * *". It reports on each day that has ended.
-// A retry can call report again with the same date.
+// A retry or an extra run can call report again with the same date.
 func daily(report func(ctx context.Context, date string) error) ladder.Handler {
 	return func(ctx context.Context, d *ladder.Delivery) error {
 		from, until, ok := timer.Span(d)
 		if !ok {
 			return ladder.Permanent(errors.New("the message is not a run"))
 		}
-		end := until.Format(time.DateOnly) // compare dates, in case you change the hour
 		// Count the days in UTC, because a local clock can skip midnight.
 		first := time.Date(from.Year(), from.Month(), from.Day(), 0, 0, 0, 0, time.UTC)
+		if from.Equal(until) { // an extra run has an empty span
+			yesterday := first.AddDate(0, 0, -1)
+			return report(ctx, yesterday.Format(time.DateOnly))
+		}
+		end := until.Format(time.DateOnly) // compare dates, in case you change the hour
 		for day := first; day.Format(time.DateOnly) < end; day = day.AddDate(0, 0, 1) {
 			dayBefore := day.AddDate(0, 0, -1)
 			if err := report(ctx, dayBefore.Format(time.DateOnly)); err != nil {
@@ -67,6 +71,29 @@ func TestEachPastDayIsReportedOnce(t *testing.T) {
 		time.Sleep(untilNoon(27)) // an outage
 		b.Advance(untilNoon(28))
 		assert.Equal(t, []string{"2000-03-23", "2000-03-24", "2000-03-25", "2000-03-26", "2000-03-27"}, dates)
+	})
+}
+
+func TestAnExtraRunReportsOnYesterdayAgain(t *testing.T) {
+	t.Parallel()
+	inMemory(t, func(t *testing.T, b *laddertest.Broker, timers *timer.Timers) {
+		t.Helper()
+		var dates []string
+		config := ladder.ConsumerConfig{Queue: "reports", Destinations: []string{"report"}}
+		b.Consume(config, daily(func(_ context.Context, date string) error {
+			dates = append(dates, date)
+			return nil
+		}))
+		schedule := timer.Recurring{Destination: "report", Key: "sales", Cron: "0 6 * * *", Zone: "America/Denver"}
+		_, err := timers.Repeat(t.Context(), nil, schedule)
+		require.NoError(t, err)
+		b.Advance(27 * time.Hour) // until 20:00 on 1 January in Denver, and 2 January in UTC
+
+		found, err := timers.RunNow(t.Context(), nil, "report", "sales")
+		require.NoError(t, err)
+		require.True(t, found)
+		b.Advance(24 * time.Hour)
+		assert.Equal(t, []string{"1999-12-31", "1999-12-31", "2000-01-01"}, dates)
 	})
 }
 
