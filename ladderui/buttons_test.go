@@ -142,13 +142,13 @@ var visits = []visit{
 		}),
 	},
 	{name: "prefix form", path: "prefix", buttons: map[string]button{
-		"Move all…":   {sends: "GET /prefix", input: map[string]string{"destination": destination, "prefix": "trial", "by": "3h"}},
-		"Cancel all…": {sends: "GET /prefix", input: map[string]string{"destination": destination, "prefix": "trial"}},
+		"Move all…":   {sends: "GET /prefix", input: map[string]string{"destination": destination, "prefix": "trial:", "by": "3h"}},
+		"Cancel all…": {sends: "GET /prefix", input: map[string]string{"destination": destination, "prefix": "trial:"}},
 	}},
-	{name: "move by prefix", path: prefixPath("trial", "move", "3h"), buttons: map[string]button{
+	{name: "move by prefix", path: prefixPath("trial:", "move", "3h"), buttons: map[string]button{
 		"Move 1 timer": {sends: "POST /prefix"},
 	}},
-	{name: "cancel by prefix", path: prefixPath("trial", "cancel", ""), buttons: map[string]button{
+	{name: "cancel by prefix", path: prefixPath("trial:", "cancel", ""), buttons: map[string]button{
 		"Cancel 1 timer": {sends: "POST /prefix"},
 	}},
 	{name: "add", path: "add", buttons: map[string]button{
@@ -240,7 +240,7 @@ func newSiteWithAllButtons(t *testing.T) *site {
 	require.NoError(t, s.channel().Publish(route.Exchange, route.Key, false, false, old))
 
 	timers := newTimerSite(t)
-	timers.schedule(destination, "trial")
+	timers.schedule(destination, "trial:1")
 	timers.claimed(destination, "reminder", 13, time.Now().Add(time.Hour).Format(time.RFC3339))
 	timers.claimed(destination, "order:4", 1, "-infinity")
 	timers.claimed(destination, "order:42", 1, "-infinity")

@@ -82,6 +82,14 @@ func (p *prefixPage) validate() (err error) {
 	return nil
 }
 
+// checkPrefixForm is like validate, but also refuses a prefix that CancelAll and MoveAll would refuse.
+func (h *handler) checkPrefixForm(ctx context.Context, page *prefixPage) error {
+	if err := page.validate(); err != nil {
+		return err
+	}
+	return inside.Of(h.Timers).CheckPrefix(ctx, h.Timers, h.Database, page.Destination, page.Prefix)
+}
+
 // showPrefix shows the form, the confirmation or the result. After a failed POST, it asks for
 // confirmation again.
 func (h *handler) showPrefix(r *request) (_ any, err error) {
@@ -91,7 +99,7 @@ func (h *handler) showPrefix(r *request) (_ any, err error) {
 		return page, nil
 	}
 	if page.Action != "" {
-		err = page.validate()
+		err = h.checkPrefixForm(r.Context(), page)
 	}
 	switch done := parseReceipt(query); {
 	case err != nil && r.isPost(): // changeByPrefix has already reported this error
@@ -130,7 +138,7 @@ func (h *handler) previewPrefix(ctx context.Context, page *prefixPage) (err erro
 // changeByPrefix cancels or moves the timers after the user has confirmed.
 func (h *handler) changeByPrefix(r *request) (template.URL, error) {
 	page := newPrefixPage(r)
-	if err := page.validate(); err != nil {
+	if err := h.checkPrefixForm(r.Context(), page); err != nil {
 		return "", err
 	}
 	return h.forms.once(r, func(ctx context.Context) (template.URL, error) {

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -21,7 +22,7 @@ import (
 type timerSelection struct {
 	Destination string  `arg:"" help:"The destination of the timer."`
 	Key         *string `arg:"" optional:"" help:"The key of the timer."`
-	Prefix      *string `help:"In place of a key: all timers whose keys begin with this. End it with a separator, because order:4 also selects order:42." placeholder:"TEXT"`
+	Prefix      *string `help:"In place of a key: all timers whose keys begin with this. It must end with a separator, as order:42: does, and not with a letter or a digit." placeholder:"TEXT"`
 	noteFlag
 
 	tally string // identifies the timers that the prompt has counted; empty without a prompt
@@ -35,6 +36,17 @@ func (s *timerSelection) check() error {
 		return fmt.Errorf("%w: pass a key or --prefix: %s shows the keys", errUsage, commandline.For("timers list", s.Destination))
 	}
 	return checkNotBlank("prefix", s.Prefix)
+}
+
+// checkPrefix refuses a prefix that CancelAll and MoveAll would refuse, before the user is asked.
+func (s *timerSelection) checkPrefix(ctx context.Context, flags *ladderFlags) error {
+	err := flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
+		return inside.Of(timers).CheckPrefix(ctx, timers, db, s.Destination, *s.Prefix)
+	})
+	if errors.Is(err, timer.ErrInvalidKey) {
+		return fmt.Errorf("%w: --prefix: %w", errUsage, err)
+	}
+	return withNothingChanged(err)
 }
 
 func (s *timerSelection) describePrefix() string {
@@ -213,6 +225,9 @@ func (c *timersCancelCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 }
 
 func (c *timersCancelCommand) cancelAll(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	if err := c.checkPrefix(ctx, flags); err != nil {
+		return err
+	}
 	prompt := confirmPrompt{
 		action:    "Cancel " + c.describePrefix(),
 		summarize: c.countFunc(flags),
@@ -330,6 +345,9 @@ func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, std
 	by := time.Duration(optional.OrZero(c.By))
 	if by == 0 {
 		return fmt.Errorf("%w: --prefix needs --by with a duration other than 0, such as 3h or -3h", errUsage)
+	}
+	if err := c.checkPrefix(ctx, flags); err != nil {
+		return err
 	}
 	direction := "later"
 	if by < 0 {

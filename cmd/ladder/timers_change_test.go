@@ -37,6 +37,10 @@ func TestTimersWithAPrefix(t *testing.T) {
 		"move reminders --prefix a: --by 1h --delay 1h": "can't be used together",
 		"move reminders --prefix a: --yes --by":         "is not a duration",
 		"move reminders --prefix a: --by 400d --yes":    "delay too long",
+		"cancel reminders --prefix a":                   `use "a:"`,
+		"cancel reminders --prefix a --yes":             `use "a:"`,
+		"move reminders --prefix a --by 1h":             `use "a:"`,
+		"move reminders --prefix a --by 1h --yes":       `use "a:"`,
 		"move reminders a:1 --by 1h":                    "--by needs --prefix",
 	} {
 		r := s.do(strings.Fields(line)...)
