@@ -35,6 +35,10 @@ type Delayed struct {
 	Sent time.Time `json:"sent,omitzero"`
 	// NotBefore is when the message is due, or zero if that is unknown.
 	NotBefore time.Time `json:"not_before,omitzero"`
+	// Expires is the message's deadline or the end of its Expiration, and TimerKey is the key of the
+	// timer that has sent it. Both can be zero; see [ladder.Delivery].
+	Expires  time.Time `json:"expires,omitzero"`
+	TimerKey string    `json:"timer_key,omitempty"`
 	// Message is a copy of the whole message.
 	Message amqp.Publishing `json:"-"`
 	// Size is the length of the body in bytes.
@@ -50,6 +54,8 @@ func (o *Operator) newDelayed(routes *snapshot.Resolver, address string, d *ladd
 		Destination: d.Destination,
 		Attempt:     d.Attempt,
 		NotBefore:   jsontime.OrZero(d.NotBefore),
+		Expires:     jsontime.OrZero(d.Expires),
+		TimerKey:    d.TimerKey,
 		Sent:        jsontime.OrZero(table.Timestamp(d.Timestamp)),
 		Message:     wire.PublishingOf(new(wire.Copy(&d.Delivery, nil))),
 		Size:        len(d.Body),
@@ -86,6 +92,7 @@ func (o *Operator) newStoppedNote(m *Delayed) (n journal.Note, due int64) {
 		Queue:       cmp.Or(m.Queue, o.client.Ladder.StoppedQueue()),
 		Destination: m.Destination,
 		ID:          m.MessageID,
+		TimerKey:    m.TimerKey,
 	}
 	if key, ok := m.Message.Headers[ladder.HeaderFailureKey].(string); ok {
 		n.SetKey(key)

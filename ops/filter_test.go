@@ -162,3 +162,13 @@ func TestFilterFindsTheKeyOfAFailedMessageWithoutAFailure(t *testing.T) {
 	assert.True(t, ops.Filter{Text: "acme"}.Failed(d))
 	assert.False(t, ops.Filter{Key: new("globex")}.Failed(d))
 }
+
+func TestFilterSearchesTheTimerKey(t *testing.T) {
+	t.Parallel()
+	const key = "appointment-4711"
+	for f, want := range map[ops.Filter]bool{{Text: key}: true, {Text: "4712"}: false, {Except: key}: false} {
+		assert.Equal(t, want, f.Failed(&ladder.Delivery{TimerKey: key}), f)
+		assert.Equal(t, want, f.Parked(ops.Parked{TimerKey: key}), f)
+		assert.Equal(t, want, f.Delayed(ops.Delayed{TimerKey: key}), f)
+	}
+}

@@ -48,7 +48,7 @@ func TestRetriesAreOverdueAfterSlackAndAllowance(t *testing.T) {
 
 func TestQuerySelectsNotes(t *testing.T) {
 	j := journalOf(
-		journal.Note{Kind: journal.Failed, ID: "a", Queue: "mailer", Time: before(time.Hour), Reason: "No Such Mailbox"},
+		journal.Note{Kind: journal.Failed, ID: "a", Queue: "mailer", Time: before(time.Hour), Reason: "No Such Mailbox", TimerKey: "appointment-4711"},
 		journal.Note{Kind: journal.Failed, ID: journal.Truncate("b\xff"), Queue: "hooks", Destination: "shop", Time: before(time.Minute)},
 	)
 	for name, c := range map[string]struct {
@@ -59,6 +59,7 @@ func TestQuerySelectsNotes(t *testing.T) {
 		"failed queue": {Query{Queue: "mailer.failed"}, "mailer"},
 		"not UTF-8":    {Query{MessageIDs: []string{"b\xff", "c"}}, "hooks"},
 		"reason":       {Query{Filters: []Filter{{Text: "no such  mailbox"}}}, "mailer"},
+		"timer key":    {Query{Filters: []Filter{{Text: "appointment-4711"}}}, "mailer"},
 		"destination":  {Query{Filters: []Filter{{Except: "none"}, {Except: "SHOP"}}}, "mailer"},
 		"since":        {Query{Filters: []Filter{{Since: noon.Add(-time.Minute)}}}, "hooks"},
 		"until":        {Query{Filters: []Filter{{Until: noon.Add(-time.Minute)}}}, "mailer"},

@@ -280,6 +280,7 @@ func (p *replayer) recordSent(messages []*replayMessage, errs []error, sent time
 		}
 		queue := cmp.Or(m.Queue, p.from.client.Ladder.ParkingQueue())
 		n := journal.Note{Queue: queue, Destination: m.Destination, ID: m.Delivery.MessageId}
+		n.TimerKey, _ = m.Delivery.Headers[ladder.HeaderTimerKey].(string)
 		if key, ok := m.Delivery.Headers[ladder.HeaderFailureKey].(string); ok {
 			n.SetKey(key)
 		}

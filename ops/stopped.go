@@ -45,8 +45,8 @@ type ReplayStoppedConfig struct {
 }
 
 // ReplayStopped undoes [Operator.StopDelayed] for the messages for which choose returns true, or
-// for all if choose is nil. Each waits for the rest of its delay, and keeps its attempt, age and
-// expiry. Clocks are handled as in [Operator.Move], and everything else as in
+// for all if choose is nil. Each waits for the rest of its delay, and keeps its attempt, age,
+// expiry and deadline. Clocks are handled as in [Operator.Move], and everything else as in
 // [Operator.ReplayParked].
 func (o *Operator) ReplayStopped(ctx context.Context, config ReplayStoppedConfig, choose func(Delayed) bool, options ...ReplayOption) (result Result, err error) {
 	if _, err := o.client.Ladder.BindingKey(config.To); config.To != "" && err != nil {

@@ -99,6 +99,8 @@ type Note struct {
 	// EmptyKey tells the empty key from no key.
 	Key      string `json:"key,omitempty"`
 	EmptyKey bool   `json:"empty_key,omitempty"`
+	// TimerKey is the key of the timer that has sent the message.
+	TimerKey string `json:"timer_key,omitempty"`
 	// LastError is the error that has set the next probe's time.
 	LastError string `json:"last_error,omitempty"`
 	// Busy has a consumer's largest busy customer keys, each with the number of its messages that
@@ -213,8 +215,11 @@ func (n *Note) valid() bool {
 	return false
 }
 
-func (n *Note) stringFields() [11]*string {
-	return [...]*string{&n.Queue, &n.Destination, &n.ID, &n.Reason, &n.Ref, &n.Action, &n.By, &n.Filter, &n.Comment, &n.Key, &n.LastError}
+func (n *Note) stringFields() [12]*string {
+	return [...]*string{
+		&n.Queue, &n.Destination, &n.ID, &n.Reason, &n.Ref, &n.Action, &n.By, &n.Filter, &n.Comment,
+		&n.Key, &n.TimerKey, &n.LastError,
+	}
 }
 
 func isValidTime(ms int64) bool { return ms > 0 && ms < MaxInstant }
@@ -246,6 +251,7 @@ func decodeFast(line string, n *Note) bool {
 	n.Again = s.skip(`,"again":true`)
 	n.Key = s.readString(`,"key":`)
 	n.EmptyKey = s.skip(`,"empty_key":true`)
+	n.TimerKey = s.readString(`,"timer_key":`)
 	return s.ok && s.rest == "}\n" && int64(n.Attempt) == attempt
 }
 

@@ -63,6 +63,7 @@ func FuzzNote(f *testing.F) {
 	f.Fuzz(func(t *testing.T, id, reason string, attempt uint16) {
 		written := Note{Kind: Retried, Time: 5, Queue: "q", Destination: "d", ID: Truncate(id), Attempt: int(attempt), Reason: Truncate(reason), Due: 4, Next: 6, Again: true}
 		written.SetKey(Truncate(id))
+		written.TimerKey = Truncate(id)
 		var read Note
 		require.True(t, decodeFast(string(encodeLine(&written)), &read))
 		require.Equal(t, written, read)

@@ -71,6 +71,12 @@ var goldenBatches = map[string]Batch{
 			{Kind: Replayed, Time: 1800000032000, Queue: "hooks", ID: "order-23", Next: 1800003600000},
 		},
 	},
+	"batch-5.golden.ndjson": {
+		Header: Header{Version: 1, Writer: "ABCDEFGHIJKLMNOP", Number: 11, Time: 1800000049000, Program: "shop on web-1"},
+		Notes: []Note{
+			{Kind: Retried, Time: 1800000041000, Queue: "texts", ID: "order-24", Next: 1800003600000, Key: "clinic-7", TimerKey: "appointment-4711"},
+		},
+	},
 }
 
 // storedBatches returns the text of each file in testdata.

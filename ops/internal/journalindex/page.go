@@ -39,7 +39,8 @@ type Source struct {
 type reasonGroup struct{ cause, example string }
 
 // A noteHeader has the numbers that begin a note in page.data, each as a varint. They are followed
-// by an index into page.keys if the note has a key, then by the ID and the middle of the reason.
+// by an index into page.keys if the note has a customer key, then by the ID, the middle of the
+// reason and the timer key.
 type noteHeader struct {
 	offset               int64 // relative to page.firstOffset
 	time                 int64 // relative to page.baseTime
@@ -49,13 +50,14 @@ type noteHeader struct {
 	group                int64 // index into page.groups
 	prefixLen, suffixLen int64 // the bytes that the reason shares with its group's example
 	idLen, middleLen     int64
+	timerKeyLen          int64
 }
 
 // appendTo appends the encoded header to data.
 func (h *noteHeader) appendTo(data []byte) []byte {
 	for _, number := range [...]int64{
 		h.offset, h.time, h.due, h.next, h.attempt, h.source, h.group,
-		h.prefixLen, h.suffixLen, h.idLen, h.middleLen,
+		h.prefixLen, h.suffixLen, h.idLen, h.middleLen, h.timerKeyLen,
 	} {
 		data = binary.AppendVarint(data, number)
 	}
@@ -80,6 +82,7 @@ func (h *noteHeader) read(data []byte, at int) (end int) {
 	h.suffixLen = readNumber()
 	h.idLen = readNumber()
 	h.middleLen = readNumber()
+	h.timerKeyLen = readNumber()
 	return at
 }
 
@@ -111,17 +114,18 @@ func (enc *encoder) write(p *page, b *journal.Batch, n *journal.Note) {
 	prefixLen, suffixLen := commonAffixes(reason, p.groups[group].example)
 	middle := reason[prefixLen : len(reason)-suffixLen]
 	h := noteHeader{
-		offset:    b.Offset - p.firstOffset,
-		time:      n.Time - p.baseTime,
-		due:       n.Due - n.Time,
-		next:      n.Next - n.Time,
-		attempt:   int64(n.Attempt),
-		source:    int64(source),
-		group:     int64(group),
-		prefixLen: int64(prefixLen),
-		suffixLen: int64(suffixLen),
-		idLen:     int64(len(n.ID)),
-		middleLen: int64(len(middle)),
+		offset:      b.Offset - p.firstOffset,
+		time:        n.Time - p.baseTime,
+		due:         n.Due - n.Time,
+		next:        n.Next - n.Time,
+		attempt:     int64(n.Attempt),
+		source:      int64(source),
+		group:       int64(group),
+		prefixLen:   int64(prefixLen),
+		suffixLen:   int64(suffixLen),
+		idLen:       int64(len(n.ID)),
+		middleLen:   int64(len(middle)),
+		timerKeyLen: int64(len(n.TimerKey)),
 	}
 	p.data = h.appendTo(p.data)
 	// The key is not part of Source, because many keys would multiply the sources.
@@ -131,6 +135,7 @@ func (enc *encoder) write(p *page, b *journal.Batch, n *journal.Note) {
 	}
 	p.data = append(p.data, n.ID...)
 	p.data = append(p.data, middle...)
+	p.data = append(p.data, n.TimerKey...)
 	if p.notes == notesPerPage {
 		p.data = slices.Clone(p.data) // free the unused capacity
 	}
@@ -205,7 +210,7 @@ type Entry struct {
 	*Source
 	Time, Due, Next int64
 	Attempt         int
-	ID              []byte // must not be changed
+	ID, TimerKey    []byte // must not be changed
 	Key             string
 
 	index    int // sequence number in the View; set only by View.All
@@ -252,8 +257,10 @@ func (p *page) read(e *Entry, at int) (next int) {
 		at += size
 	}
 	idEnd := at + int(h.idLen)
-	next = idEnd + int(h.middleLen)
+	middleEnd := idEnd + int(h.middleLen)
+	next = middleEnd + int(h.timerKeyLen)
 	e.ID = p.data[at:idEnd]
-	e.middle = p.data[idEnd:next]
+	e.middle = p.data[idEnd:middleEnd]
+	e.TimerKey = p.data[middleEnd:next]
 	return next
 }

@@ -30,6 +30,7 @@ func TestEncodingOfANote(t *testing.T) {
 		Attempt:     4,
 		ID:          "id",
 		EmptyKey:    true,
+		TimerKey:    "timer",
 		Comment:     "order 234 is unpaid",
 	})
 
@@ -40,17 +41,19 @@ func TestEncodingOfANote(t *testing.T) {
 		1, 0, // the source and the group
 		6, 10, // the lengths of the reason's prefix and suffix
 		2, 3, // the lengths of the ID and of the reason's middle
-		1, // the key
+		5, // the length of the timer key
+		1, // the customer key
 	} {
 		want = binary.AppendVarint(want, number)
 	}
-	want = append(want, "id234"...)
+	want = append(want, "id234timer"...)
 	assert.Equal(t, want, p.data[start:])
 
 	var e Entry
 	assert.Equal(t, len(p.data), p.read(&e, start))
 	assert.Equal(t, batch.Offset, e.offset)
 	assert.Equal(t, "order 234 is unpaid", e.Reason())
+	assert.Equal(t, "timer", string(e.TimerKey))
 	assert.Equal(t, &Source{
 		Kind:        journal.Retried,
 		Again:       true,
