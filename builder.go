@@ -271,6 +271,9 @@ func (p *builder) fill(ctx context.Context, out *outgoing, msg amqp.Publishing, 
 	if out.isRepublished() {
 		out.Publishing.Timestamp = msg.Timestamp
 	}
+	if len(out.Publishing.Headers) > wire.MaxHeaders {
+		delete(out.Publishing.Headers, HeaderTimerKey) // the headers of a retry and the broker need the room
+	}
 	wire.MakeStreamSafe(&out.Publishing, len(ladderHeaders) > 0)
 	if stamp := p.ladder.format.addHeaders; stamp != nil && !out.target.isQueue() {
 		stamp(out.Publishing.Headers, out.calledAt, out.notBefore)

@@ -30,13 +30,15 @@ type decision struct {
 	deferred        bool        // the message waits for its customer key, or for the end of a pause
 	busySince       time.Time   // the value of headerBusySince, or zero
 	failedProbe     bool        // the attempt tested whether an outage is over, and the dependency was still down
+	tooLate         error       // the handler's error with ErrTooOld, if a retry would miss the deadline
 	reason          string      // why the attempt failed
 	delayWarning    string      // why the requested delay was changed, for the log
 }
 
 // decide reports the result of an attempt to the circuit breaker, and returns what to do with the
 // message. permit is zero if the handler was not called.
-func (w *worker) decide(lifetimes consume.Lifetimes, d *Delivery, permit gate.Permit, err error, endedAt time.Time) decision {
+func (w *worker) decide(lifetimes consume.Lifetimes, r *receivedMessage, permit gate.Permit, err error, endedAt time.Time) decision {
+	d := r.delivery
 	if err != nil && lifetimes.Channel.Err() != nil {
 		return decision{outcome: OutcomeLost}
 	}
@@ -59,7 +61,26 @@ func (w *worker) decide(lifetimes consume.Lifetimes, d *Delivery, permit gate.Pe
 		v = w.withDelayOfAtLeast(v, downFor)
 		v = w.withFailedProbe(v, permit)
 	}
+	if tooLate := w.checkRetryInTime(r, v, endedAt); tooLate != nil {
+		tooLate = fmt.Errorf("%w; the last error: %w", tooLate, err)
+		return decision{outcome: OutcomeFailed, countsAsAttempt: true, tooLate: tooLate, reason: tooLate.Error()}
+	}
 	return w.withinMaxAge(v, d, endedAt)
+}
+
+// checkRetryInTime returns an ErrTooOld if a copy that waits for v.delay could not be handled before
+// the message's deadline. A deferred copy also waits for the next probe of its customer key.
+func (w *worker) checkRetryInTime(r *receivedMessage, v decision, from time.Time) error {
+	deadline := enforcedDeadline(r.delivery)
+	if deadline.IsZero() {
+		return nil
+	}
+	dueInTime := from.Add(v.delay).Before(deadline)
+	probedInTime := !v.deferred || w.gate.NextProbe(r.key).Before(deadline)
+	if dueInTime && probedInTime {
+		return nil
+	}
+	return fmt.Errorf("%w: its next attempt would come after its deadline, %s", ErrTooOld, deadline.UTC().Format(time.RFC3339))
 }
 
 // decideUnavailable reports an outage to the circuit breaker, and decides whether the message or

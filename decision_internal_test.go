@@ -52,7 +52,7 @@ func newDecidedAttempt(t *testing.T, config ConsumerConfig) *decidedAttempt {
 }
 
 func (a *decidedAttempt) decide(err error) decision {
-	return a.worker.decide(a.lifetimes, a.delivery, a.permit, err, time.Now())
+	return a.worker.decide(a.lifetimes, &receivedMessage{delivery: a.delivery}, a.permit, err, time.Now())
 }
 
 // prepare changes the circumstances of the attempt.

@@ -70,7 +70,8 @@
 // attempt. Such a retry follows a RetryAfter or a failed probe. A probe is a single message that a
 // consumer handles during an outage, to test whether the outage is over. The counter of consumed
 // messages has only two values of error.type: "unavailable", and "too_old" for [ladder.ErrTooOld].
-// A message that is too old has no duration and no span, because no handler runs for it.
+// A message that is too old has no duration and no span, because no handler runs for it. The
+// exception is an attempt whose retry would miss the message's deadline, which is "too_old" as well.
 //
 // ladder.lateness leaves out postponed probes. If a first attempt ends in a RetryAfter, the
 // message's lateness is recorded again later, measured from the new due time. The wait in the

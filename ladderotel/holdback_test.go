@@ -2,6 +2,7 @@ package ladderotel_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
@@ -85,6 +86,23 @@ func TestMetricsTellPostponedAndTooOldFromErrors(t *testing.T) {
 		assert.Zero(t, s["ladder.lateness{"+ofWork].sum, "the wait that a handler asks for is no lateness")
 		assert.Len(t, o.spans.GetSpans(), 5)
 	})
+}
+
+func TestRetryThatIsTooLateIsTooOldButHasADuration(t *testing.T) {
+	t.Parallel()
+	for _, err := range []error{errTest, ladder.Unavailable(errTest), ladder.RetryAfter(time.Hour)} {
+		o := newTelemetry(t, newLadder(t, ladder.Config{}))
+		o.Handled(t.Context(), ladder.HandleEvent{
+			Queue:        "work",
+			Outcome:      ladder.OutcomeFailed,
+			RetryTooLate: true,
+			Err:          fmt.Errorf("%w: %w", ladder.ErrTooOld, err),
+		})
+		assert.Equal(t, map[string]float64{
+			consumed + "{error.type=too_old,ladder.outcome=failed," + ofWork: 1,
+			"messaging.process.duration{error.type=too_old," + ofWork:        1,
+		}, o.collect(t).of("messaging."), err)
+	}
 }
 
 func TestHoldingBackIsCountedByQueue(t *testing.T) {

@@ -389,6 +389,9 @@ func handlerErrorType(err error) (kind string) {
 func (o *Observer) Handled(ctx context.Context, e ladder.HandleEvent) {
 	queue := keyDestination.String(e.Queue)
 	kind := handlerErrorType(e.Err)
+	if e.RetryTooLate {
+		kind = errorTypeTooOld
+	}
 	result := []attribute.KeyValue{queue, keyOperationName.String("process"), keyOutcome.String(string(e.Outcome))}
 	if e.Postponed { // omit the attribute if false, so that other attempts keep their existing time series
 		result = append(result, keyPostponed.Bool(true))
@@ -398,7 +401,8 @@ func (o *Observer) Handled(ctx context.Context, e ladder.HandleEvent) {
 	}
 	o.consumed.Add(ctx, 1, o.withAttributes(result...))
 
-	if kind != errorTypeTooOld { // no handler runs for a message that is too old
+	handlerHasRun := kind != errorTypeTooOld || e.RetryTooLate
+	if handlerHasRun {
 		operation := []attribute.KeyValue{queue, keyOperationName.String("process")}
 		if kind != "" {
 			operation = append(operation, keyErrorType.String(kind))

@@ -21,10 +21,10 @@ type consumer struct {
 // later, when the test delivers messages, for example with [Broker.Drain].
 //
 // The consumer honors Retry, FailedQueue, HandlerTimeout, RateLimit, MaxAge, Connection.Logger and
-// Connection.Observer. It pauses after [ladder.Unavailable], as a real consumer does. The other
-// fields about connections and concurrency are ignored, and URLs are not needed. Even if Passive is
-// set, Consume creates the queues and the binding for retries. Bind a passive consumer's
-// destinations with [Broker.Bind].
+// Connection.Observer. It pauses after [ladder.Unavailable] and enforces [ladder.WithDeadline], as a
+// real consumer does. The other fields about connections and concurrency are ignored, and URLs are
+// not needed. Even if Passive is set, Consume creates the queues and the binding for retries. Bind a
+// passive consumer's destinations with [Broker.Bind].
 //
 // If Key is set, Unavailable holds back only the message's customer key. That key's messages are
 // then deferred: they wait in the ladder for a random time, without an attempt. Handlers run one at

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/inside"
+	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/laddertest"
 )
 
@@ -83,5 +85,39 @@ func TestTimerKeyMakesNoMessageTooLarge(t *testing.T) {
 		}
 		require.NoError(t, b.Publisher().Publish(t.Context(), "work", msg, asRelay("")))
 		assert.Empty(t, b.Published()[1].TimerKey)
+	})
+}
+
+func TestTimerKeyGivesNoMessageTooManyHeaders(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
+		msg := timerMessage()
+		for i := range wire.MaxHeaders {
+			msg.Headers[strconv.Itoa(i)] = nil
+		}
+		require.NoError(t, b.Publisher().Publish(t.Context(), "work", msg, asRelay("")))
+		assert.Empty(t, b.Published()[0].TimerKey, "a retry needs the room")
+	})
+}
+
+func TestDeferredMessageKeepsItsTimerKey(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
+		config := quietConfig("work")
+		config.Key = sameKey
+		var keys []string
+		b.Consume(config, func(_ context.Context, d *ladder.Delivery) error {
+			if keys = append(keys, d.TimerKey); len(keys) == 1 {
+				return ladder.UnavailableFor(errDown, time.Minute)
+			}
+			return nil
+		})
+		for range 2 {
+			require.NoError(t, b.Publisher().Publish(t.Context(), "work", timerMessage(), asRelay("")))
+		}
+		b.Drain()
+		assert.Equal(t, []string{timerKey, timerKey, timerKey}, keys)
 	})
 }

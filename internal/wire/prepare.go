@@ -93,7 +93,7 @@ func copyHeaders(headers amqp.Table, ladderHeaders int) (amqp.Table, error) {
 
 func checkProperties(msg amqp.Publishing) error {
 	if msg.Expiration != "" {
-		return fmt.Errorf("%w: Expiration %.40q: a level queue would pass the message on when it expires, before it is due; leave it empty, and pass the delay as an argument, or limit the age with ConsumerConfig.MaxAge", confirm.ErrInvalidMessage, msg.Expiration)
+		return fmt.Errorf("%w: Expiration %.40q: a level queue would pass the message on when it expires, before it is due; leave it empty, and pass the delay as an argument, or limit the age with WithDeadline or ConsumerConfig.MaxAge", confirm.ErrInvalidMessage, msg.Expiration)
 	}
 	for _, p := range shortStringProperties(&msg) {
 		if len(p.value) > table.MaxShortString {
