@@ -10,7 +10,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/timer/internal/storage"
 )
 
 // A Filter selects the timers for [Timers.ListDue] and [Timers.CountDue], or the recurring
@@ -115,7 +118,7 @@ func (f Filter) conditions(args *queryArgs) (timers, outbox string) {
 // tables, the limit, and the optional content columns.
 var listDueFormat = `
 SELECT coalesce(json_agg(page ORDER BY stored_due, destination, key, message_id), '[]')::text FROM (
-    SELECT destination, key, message_id, due AS stored_due, ` + jsonTimeSQL("due") + ` AS due,
+    SELECT destination, key, message_id, due AS stored_due, ` + jsonTimeSQL("due") + ` AS due, ` + deadlineSQL + `,
         attempts, error, unsendable, backing_off, octet_length(body) AS size%[4]s FROM (
         (SELECT ` + timerColumnsSQL + `, 0 AS attempts, NULL AS error, false AS unsendable, false AS backing_off FROM ladder.timers
         WHERE %[1]s ORDER BY due, destination, key, message_id LIMIT %[3]s)
@@ -127,7 +130,9 @@ SELECT coalesce(json_agg(page ORDER BY stored_due, destination, key, message_id)
 
 // textHeadersSQL converts all header values to strings. A row that was edited by hand can have
 // values of other JSON types. Relays reject such a timer, but ListDue must still show it.
-const textHeadersSQL = `CASE WHEN jsonb_typeof(headers) = 'object' THEN (SELECT jsonb_object_agg(h.key, h.value) FROM jsonb_each_text(headers) AS h) END AS headers`
+const textHeadersSQL = `CASE WHEN jsonb_typeof(headers) = 'object' THEN (
+    SELECT jsonb_object_agg(h.key, h.value) FROM jsonb_each_text(headers) AS h WHERE h.key <> '` + storage.HeaderDeadline + `'
+) END AS headers`
 
 // ListDue returns a page of timers, including those that are being sent or are unsendable. They are
 // sorted by due time, then by destination, key and MessageID. An empty page is the end of the list.
@@ -159,7 +164,24 @@ func (p postgres) DuePage(ctx context.Context, db DB, filter Filter, options Due
 		content = `, content_type, ` + textHeadersSQL + `, encode(substr(body, 1, least(` + args.add(options.BodyBytes, "bigint") + `, octet_length(body))::int), 'base64') AS body`
 	}
 	statement := fmt.Sprintf(listDueFormat, timers+later, outbox+later, args.add(options.Limit, "bigint"), content)
-	return scanJSON[[]DueEntry](p.queryRow(ctx, db, statement, args...))
+	return scanDueEntries(p.queryRow(ctx, db, statement, args...))
+}
+
+// scanDueEntries decodes the result of listDueFormat.
+func scanDueEntries(page pgx.Row) ([]DueEntry, error) {
+	rows, err := scanJSON[[]struct {
+		DueEntry
+		storedDeadline
+	}](page)
+	if err != nil {
+		return nil, err
+	}
+	entries := make([]DueEntry, len(rows))
+	for i, row := range rows {
+		entries[i] = row.DueEntry
+		entries[i].Deadline = row.parse()
+	}
+	return entries, nil
 }
 
 // followsSQL returns the condition that a timer comes after e in the order of ListDue.

@@ -32,10 +32,12 @@ func (m *memory) TimerPage(ctx context.Context, _ timer.DB, destination string, 
 }
 
 func (r *row) entry() timer.Entry {
+	deadline, _ := storage.ParseDeadline(r.headers[storage.HeaderDeadline]) // package timer has written it
 	return timer.Entry{
 		Key:        r.key,
 		MessageID:  r.id,
 		Due:        r.due,
+		Deadline:   deadline,
 		Attempts:   r.attempts,
 		Error:      r.lastError,
 		Unsendable: r.unsendable,
@@ -226,6 +228,7 @@ func (m *memory) DuePage(ctx context.Context, _ timer.DB, f timer.Filter, o time
 			if o.BodyBytes > 0 {
 				e.ContentType = r.contentType
 				e.Headers = maps.Clone(r.headers)
+				delete(e.Headers, storage.HeaderDeadline)
 				e.Body = bytes.Clone(r.body[:min(len(r.body), o.BodyBytes)])
 			}
 			entries = append(entries, e)
