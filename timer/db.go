@@ -172,6 +172,15 @@ func withSizeComment(statement string, n int) string {
 // with their characters. A database with the encoding SQL_ASCII rejects such escapes.
 var jsonUnescaper = strings.NewReplacer(`\\`, `\\`, `\u2028`, "\u2028", `\u2029`, "\u2029")
 
+// toJSON encodes rows for json_to_recordset, which would refuse the null of a nil slice.
+func toJSON[T any](rows []T) (string, error) {
+	if rows == nil {
+		return "[]", nil
+	}
+	encoded, err := json.Marshal(rows)
+	return jsonUnescaper.Replace(string(encoded)), err
+}
+
 // scanJSON decodes a row whose only column is JSON text.
 func scanJSON[T any](row pgx.Row) (result T, err error) {
 	var text []byte

@@ -197,7 +197,10 @@ func followsSQL(e DueEntry, args *queryArgs) string {
 	case e.Due.Equal(latestTime):
 		due = storedDueSQL(name, due, due)
 	}
-	return fmt.Sprintf(`due >= %[1]s AND (due > %[1]s OR (destination, key, message_id::text COLLATE "C") > %[2]s)`, due, name)
+	// The first condition lets the scan of dueNameIndex begin at e. The second is written so that
+	// PostgreSQL expects it to drop few rows, or the last pages would read the whole table.
+	place := `(` + due + `, ` + destination + `, ` + key + `)`
+	return fmt.Sprintf(`(due, destination, key) >= %[1]s AND ((due, destination, key) <> %[1]s OR message_id::text COLLATE "C" > %[2]s)`, place, id)
 }
 
 // storedDueSQL returns the real due time of the named timer, which was listed with a clamped one.

@@ -22,7 +22,9 @@ func (r Release) With(alters, sql string) Release {
 }
 
 // Step returns the step that leads to a version.
-func (r Release) Step(version int) (alters, sql string) { return r[version-1].alters, r[version-1].sql }
+func (r Release) Step(version int) (alters, sql string) {
+	return r[version-1].alters, r[version-1].statements()
+}
 
 // Migrate is the release's Timers.Migrate.
 func (r Release) Migrate(ctx context.Context, t *Timers, db DB) error { return t.migrate(ctx, db, r) }
@@ -116,4 +118,19 @@ func NewLoops(t *Timers, logger *slog.Logger) (loop func(context.Context, func()
 		relay.loop(ctx, func(context.Context) (time.Duration, error) { return pollInterval, step() })
 	}
 	return loop, relay.withRetry
+}
+
+// NewJobKeeper returns the check of the jobs that a relay with the configuration repeats.
+func NewJobKeeper(t *Timers, pool *pgxpool.Pool, config RelayConfig) (check func(context.Context) error, err error) {
+	jobs, err := t.newJobList(config)
+	relay := &Relay{
+		timers: t,
+		pool:   withoutReserve(pool),
+		logger: cmp.Or(config.Logger, slog.New(slog.DiscardHandler)),
+		jobs:   jobs,
+	}
+	return func(ctx context.Context) error {
+		_, err := relay.keepJobs(ctx)
+		return err
+	}, err
 }

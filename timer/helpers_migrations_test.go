@@ -50,3 +50,11 @@ func newSiteOfVersion2(t *testing.T) *site {
 	require.NoError(t, s.migrate(timer.ThisRelease()[:2], s.pool))
 	return s
 }
+
+// newSiteOfVersion3 returns a site without the table of jobs, and without the optional indexes.
+func newSiteOfVersion3(t *testing.T) *site {
+	t.Helper()
+	s := newSiteOfVersion1(t)
+	require.NoError(t, s.migrate(timer.ThisRelease()[:3], s.pool))
+	return s
+}

@@ -10,8 +10,18 @@ import (
 
 // A schemaStep upgrades the tables by one version.
 type schemaStep struct {
-	sql    string // statements, each with its semicolon
-	alters string // the existing table that sql changes, if any: one of lockOrder
+	sql     string // statements, each with its semicolon
+	alters  string // the existing table that sql changes, if any: one of lockOrder
+	indexes []optionalIndex
+}
+
+// statements returns all the SQL of a step.
+func (s schemaStep) statements() string {
+	all := s.sql
+	for _, x := range s.indexes {
+		all += x.buildSQL()
+	}
+	return all
 }
 
 //go:embed schema.sql
@@ -23,6 +33,9 @@ var recurringSchema string
 //go:embed spans.sql
 var spansSchema string
 
+//go:embed jobs.sql
+var jobsSchema string
+
 // schemaSteps create version 1 of the tables, version 2, and so on. During a deployment, the last
 // release runs on the new tables, so a change must follow these rules:
 //
@@ -31,11 +44,12 @@ var spansSchema string
 //     constant default. Statements name their columns, and never use *.
 //   - Write IF NOT EXISTS, because the script from Timers.Migration runs all steps again.
 //   - End a line with a semicolon only at the end of a statement. Migration tools split there.
-//   - Be quick. The altered table is locked until the commit, also while an index is built.
+//   - Be quick. The altered table is locked until the commit, so add an index as an optionalIndex.
 var schemaSteps = []schemaStep{
 	{sql: firstSchema},
 	{sql: recurringSchema},
 	{sql: spansSchema, alters: "ladder.recurring"},
+	{sql: jobsSchema, indexes: []optionalIndex{scheduleKeyIndex, dueNameIndex}},
 }
 
 // schedulesVersion is the first version that has all the columns that schedules need.
@@ -123,7 +137,7 @@ func (t *Timers) migration(steps []schemaStep) string {
 		script.WriteString("DO $$ BEGIN " + lock + " END $$;\n")
 	}
 	for i, s := range steps {
-		script.WriteString(s.sql + recordVersionSQL(i+1))
+		script.WriteString(s.statements() + recordVersionSQL(i+1))
 	}
 	return t.inSchema(script.String())
 }
@@ -136,8 +150,12 @@ func (t *Timers) migration(steps []schemaStep) string {
 // the user must also own the tables. For other users, and on a read-only connection, Migrate leaves
 // existing tables as they are and returns nil.
 //
-// Until the tables are upgraded, timers are still sent, but stored schedules wait, and
-// [Timers.Repeat] and [Timers.SyncSchedules] fail. [Timers.Status] reports that state.
+// Until the tables are upgraded, timers are still sent, but a relay with RelayConfig.Jobs can't
+// start. If [Timers.Status] reports NeedsMigrate, stored schedules wait too, and [Timers.Repeat] and
+// [Timers.SyncSchedules] fail.
+//
+// Migrate adds no index to a table of over 8 MiB, because that would block the table's writers.
+// `ladder inspect` then prints the statement that builds the index without blocking them.
 //
 // An upgrade takes effect completely or not at all. If open transactions block it, Migrate retries
 // until ctx ends, and lets other sessions use the tables between attempts. In a transaction, call
@@ -219,6 +237,11 @@ func locksSQL(steps []schemaStep) (locks []string) {
 			if s.alters == table {
 				locks = append(locks, fmt.Sprintf("IF %s AND to_regclass('%s') IS NOT NULL THEN LOCK TABLE %[2]s; END IF;", isBelowVersionSQL(i+1), table))
 			}
+			for _, x := range s.indexes {
+				if x.table == table {
+					locks = append(locks, fmt.Sprintf("IF %s THEN %s END IF;", isBelowVersionSQL(i+1), x.lockSQL()))
+				}
+			}
 		}
 	}
 	return locks
@@ -231,7 +254,7 @@ func attemptSQL(steps []schemaStep) string {
 		body.WriteString(lock + "\n")
 	}
 	for i, s := range steps {
-		fmt.Fprintf(&body, "IF %s THEN\n%s%sEND IF;\n", isBelowVersionSQL(i+1), s.sql, recordVersionSQL(i+1))
+		fmt.Fprintf(&body, "IF %s THEN\n%s%sEND IF;\n", isBelowVersionSQL(i+1), s.statements(), recordVersionSQL(i+1))
 	}
 	return beginAttemptSQL + body.String() + endAttemptSQL
 }

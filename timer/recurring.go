@@ -3,7 +3,6 @@ package timer
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -93,7 +92,7 @@ func (r Recurring) NextRuns(after time.Time, n int) ([]time.Time, error) {
 // moves only if Cron or Zone changes, and a run that is already due is still sent. After a change,
 // the next run's [Span] still begins where the previous Span ended. A paused schedule stays paused.
 // A schedule lasts until [Timers.EndRepeat], even if no program calls Repeat any more. For
-// schedules that are declared in code, use [Timers.SyncSchedules].
+// schedules that are declared in code, use [RelayConfig].Jobs.
 //
 // In a transaction, even a call that changes nothing locks the schedule, and so delays its runs
 // until the commit. If a transaction makes several calls, sort them by key to avoid deadlocks. If
@@ -188,17 +187,20 @@ func (p postgres) prepareSchedules(ctx context.Context, db DB, schedules []stora
 		next := s.Times.Next(now)
 		all[i] = timed{s, next.UTC(), s.Times.Next(next).UTC()}
 	}
-	encoded, err := json.Marshal(all)
-	return jsonUnescaper.Replace(string(encoded)), err
+	return toJSON(all)
 }
 
 func (p postgres) PutSchedule(ctx context.Context, db DB, r storage.Recurring) (changed bool, err error) {
-	given, err := p.prepareSchedules(ctx, db, []storage.Recurring{r})
+	return p.putSchedules(ctx, db, []storage.Recurring{r})
+}
+
+func (p postgres) putSchedules(ctx context.Context, db DB, schedules []storage.Recurring) (anyChanged bool, err error) {
+	given, err := p.prepareSchedules(ctx, db, schedules)
 	if err != nil {
 		return false, err
 	}
-	err = p.queryRow(ctx, db, `WITH given AS (SELECT j.* FROM `+inputSchedulesSQL+`), `+upsertSchedulesSQL+` SELECT EXISTS (SELECT FROM stored)`, given).Scan(&changed)
-	return changed, err
+	err = p.queryRow(ctx, db, `WITH given AS (SELECT j.* FROM `+inputSchedulesSQL+`), `+upsertSchedulesSQL+` SELECT EXISTS (SELECT FROM stored)`, given).Scan(&anyChanged)
+	return anyChanged, err
 }
 
 func parseSchedule(expression, zone string) (cron.Schedule, error) {
@@ -235,6 +237,8 @@ SELECT EXISTS (SELECT FROM found)`
 // EndRepeat deletes a schedule, and reports whether it existed. EndRepeat also deletes the runs
 // that relays have given up sending. If db is a transaction, the deletion takes effect on commit.
 // Runs that are already on their way still arrive.
+//
+// A relay that has the schedule in [RelayConfig].Jobs stores it again. Pause such a job instead.
 func (t *Timers) EndRepeat(ctx context.Context, db DB, destination, key string) (ended bool, err error) {
 	if err := checkScheduleName(destination, key); err != nil {
 		return false, err
@@ -327,7 +331,7 @@ type Synced struct {
 	Ended []ScheduleName `json:"ended"`
 }
 
-// SyncSchedules makes the stored schedules match a list that a program declares in its code. It
+// SyncSchedules makes the stored schedules match a list, such as one that a tenant has edited. It
 // stores each listed schedule, as [Timers.Repeat] does. In all destinations, it deletes the other
 // schedules whose keys begin with prefix, as [Timers.EndRepeat] does. So an empty list deletes all
 // schedules with the prefix. The changes are atomic.
@@ -337,10 +341,11 @@ type Synced struct {
 // [ErrInvalidKey]. If a schedule is invalid, nothing is stored, and the error names the schedule's
 // key. The limits are those of [Timers.ScheduleMany]: [MaxBatch] schedules and 64 MiB.
 //
-// Each replica of a program can call SyncSchedules at each start. Calls with the same prefix wait
-// for each other, and cannot deadlock. The last call wins, even if it comes from an outdated
-// replica. If two calls overlap, the second may miss schedules that the first has added. Those
-// schedules then stay until the next call.
+// Calls with the same prefix wait for each other, and cannot deadlock. If two calls overlap, the
+// second may miss schedules that the first has added. Those schedules then stay until the next call.
+//
+// The last call wins, even if it comes from an outdated replica. So put a list that is written in
+// your code into [RelayConfig].Jobs instead.
 func (t *Timers) SyncSchedules(ctx context.Context, db DB, prefix string, schedules []Recurring) (Synced, error) {
 	records, err := t.checkSync(prefix, schedules)
 	if errors.Is(err, errNoSeparator) && len(schedules) == 0 {
@@ -389,31 +394,45 @@ func (t *Timers) checkSync(prefix string, schedules []Recurring) ([]storage.Recu
 	return records, nil
 }
 
-// syncSQL is the statement of SyncSchedules. It takes the schedules as $1 and the prefix as $2.
-// Among its CTEs:
-//
-//   - "turn" takes an advisory lock on the prefix before any row is locked. Locking rows in key
-//     order would not prevent deadlocks, because one call inserts the rows that another deletes.
-//   - "destinations" jumps through the primary key index, so that the number of other schedules
-//     does not matter. OFFSET 0 keeps PostgreSQL from joining the whole table instead.
-var syncSQL = `
-WITH RECURSIVE turn AS MATERIALIZED (
-    SELECT pg_advisory_xact_lock('ladder.recurring'::regclass::oid::int, hashtext($2::text))
-), given AS MATERIALIZED (
-    SELECT j.* FROM ` + inputSchedulesSQL + ` WHERE EXISTS (SELECT FROM turn)
-), ` + upsertSchedulesSQL + `, destinations (name) AS (
-    SELECT min(destination) FROM ladder.recurring WHERE EXISTS (SELECT FROM turn)
-    UNION ALL
-    SELECT (SELECT min(destination) FROM ladder.recurring WHERE destination > name) FROM destinations WHERE name IS NOT NULL
-), others AS (
+// prefixLockSQL returns the two keys of the advisory lock on a prefix of schedules.
+func prefixLockSQL(argument string) string {
+	return `'ladder.recurring'::regclass::oid::int, hashtext(` + argument + `::text)`
+}
+
+// schedulesWithPrefixSQL selects the names of the schedules with the prefix $2. If scheduleKeyIndex
+// is missing, "destinations" jumps through the primary key index instead, so that the work grows
+// only with the number of destinations. OFFSET 0 keeps PostgreSQL from joining the whole table.
+var schedulesWithPrefixSQL = `
+    WITH RECURSIVE destinations (name) AS (
+        SELECT min(destination) FROM ladder.recurring WHERE ` + scheduleKeyIndex.regclassSQL() + ` IS NULL
+        UNION ALL
+        SELECT (SELECT min(destination) FROM ladder.recurring WHERE destination > name) FROM destinations WHERE name IS NOT NULL
+    )
     SELECT destination, key FROM destinations,
         LATERAL (SELECT destination, key FROM ladder.recurring WHERE destination = name AND ` + keyHasPrefixSQL + ` OFFSET 0) AS selected
-    EXCEPT SELECT destination, key FROM given
-), gone AS (
+    UNION ALL
+    SELECT destination, key FROM ladder.recurring WHERE ` + scheduleKeyIndex.regclassSQL() + ` IS NOT NULL AND ` + keyHasPrefixSQL
+
+// endOthersSQL has the CTEs that end the schedules of the CTE "others". "gone" returns their names.
+var endOthersSQL = `gone AS (
     DELETE FROM ladder.recurring AS r USING others WHERE r.destination = others.destination AND r.key = others.key RETURNING r.destination, r.key
 ), dropped AS (
     DELETE FROM ladder.outbox AS o USING gone WHERE ` + isDeletableRunSQL("gone.destination", "gone.key") + `
-)
+)`
+
+// syncSQL is the statement of SyncSchedules. It takes the schedules as $1 and the prefix as $2.
+//
+// "turn" takes an advisory lock on the prefix before any row is locked. Locking rows in key order
+// would not prevent deadlocks, because one call inserts the rows that another deletes.
+var syncSQL = `
+WITH turn AS MATERIALIZED (
+    SELECT pg_advisory_xact_lock(` + prefixLockSQL("$2") + `)
+), given AS MATERIALIZED (
+    SELECT j.* FROM ` + inputSchedulesSQL + ` WHERE EXISTS (SELECT FROM turn)
+), ` + upsertSchedulesSQL + `, others AS (
+    SELECT destination, key FROM (` + schedulesWithPrefixSQL + `) AS selected WHERE EXISTS (SELECT FROM turn)
+    EXCEPT SELECT destination, key FROM given
+), ` + endOthersSQL + `
 SELECT json_build_object(
     'changed', (SELECT json_agg(stored ORDER BY destination, key) FROM stored),
     'ended', (SELECT json_agg(gone ORDER BY destination, key) FROM gone))::text`

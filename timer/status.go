@@ -21,8 +21,8 @@ type Status struct {
 	Paused int64 `json:"paused"`
 	// SchedulesUnseen is true if schedules may exist, but the database user cannot read them.
 	SchedulesUnseen bool `json:"schedules_unseen"`
-	// NeedsMigrate is true if [Timers.Migrate] has not upgraded the tables. Timers are still sent,
-	// but no schedule can be stored.
+	// NeedsMigrate is true if no schedule can be stored until [Timers.Migrate] has upgraded the
+	// tables. Timers are still sent.
 	NeedsMigrate bool `json:"needs_migrate,omitempty"`
 	// SchedulesBlocked is true if NeedsMigrate is true, and schedules are stored or
 	// SchedulesUnseen is true. Their runs wait until Migrate has upgraded the tables.

@@ -1,0 +1,196 @@
+package timer
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/timer/internal/storage"
+)
+
+// Relays keep the stored schedules equal to their RelayConfig.Jobs. During a deployment, their lists
+// differ, and no relay can tell which list is the newer one. So a stored schedule stays as it is for
+// as long as any relay has exactly that job.
+//
+// Each relay checks the schedules with its prefix at every jobsInterval. If a schedule is not in its
+// list as it is stored, the relay counts a miss. All relays together count at most one miss in each
+// interval. A relay that has the job resets the count. Unlike a time of expiry, the count stands
+// still while no relay reaches the database.
+const (
+	jobsInterval = 5 * time.Second
+	// missesToChange is the count at which a relay stores its own version of a job. It is lower
+	// than missesToEnd, so that a changed job is not ended by a third relay that lacks the job.
+	missesToChange = 5
+	// missesToEnd is the count at which a relay ends a schedule that its list lacks.
+	missesToEnd = 8
+	// endedJobMemory is how long an ended job can return with its pause.
+	endedJobMemory = 7 * 24 * time.Hour
+	// maxJobs is low, because each check sends the whole list to the database.
+	maxJobs = 1000
+)
+
+// A jobList is the validated JobPrefix and Jobs of a [RelayConfig]. Without a prefix, a relay leaves
+// all schedules as they are.
+type jobList struct {
+	prefix    string
+	schedules []storage.Recurring
+}
+
+func (t *Timers) newJobList(config RelayConfig) (jobList, error) {
+	switch {
+	case len(config.Jobs) > maxJobs:
+		return jobList{}, fmt.Errorf("%w: Jobs has %d schedules, the limit is %d: store schedules that belong to your data with Repeat",
+			ladder.ErrInvalidConfig, len(config.Jobs), maxJobs)
+	case config.JobPrefix == "" && len(config.Jobs) > 0:
+		return jobList{}, fmt.Errorf(`%w: Jobs needs a JobPrefix, such as "job:", with which all their keys begin`, ladder.ErrInvalidConfig)
+	case config.JobPrefix == "":
+		return jobList{}, nil
+	}
+	schedules, err := t.checkSync(config.JobPrefix, config.Jobs)
+	if err != nil {
+		return jobList{}, fmt.Errorf("%w: JobPrefix and Jobs: %w", ladder.ErrInvalidConfig, err)
+	}
+	for i := range schedules {
+		schedules[i].Body = bytes.Clone(schedules[i].Body)
+	}
+	return jobList{prefix: config.JobPrefix, schedules: schedules}, nil
+}
+
+// A jobState compares one schedule in the database with a relay's list.
+type jobState struct {
+	ScheduleName
+	Place     *int `json:"place"` // the job's index in the list, or nil if the list lacks it
+	IsStored  bool `json:"is_stored"`
+	IsEqual   bool `json:"is_equal"`  // the schedule is stored as the list has it
+	IsCopied  bool `json:"is_copied"` // the table recurring_jobs has the schedule's current state
+	Misses    int  `json:"misses"`
+	IsExpired bool `json:"is_expired"` // the last miss is older than endedJobMemory
+}
+
+// A jobPlan says what a relay does after a check.
+type jobPlan struct {
+	confirm, miss []ScheduleName
+	store         []storage.Recurring
+	add           []ScheduleName // the schedules of store that are missing
+	end, forget   []ScheduleName
+}
+
+func (l jobList) plan(states []jobState) (p jobPlan) {
+	for _, s := range states {
+		if s.Place == nil {
+			p.addUnlisted(s)
+		} else {
+			p.addListed(s, l.schedules[*s.Place])
+		}
+	}
+	return p
+}
+
+func (p *jobPlan) addListed(s jobState, job storage.Recurring) {
+	switch {
+	case !s.IsStored:
+		p.store = append(p.store, job)
+		p.add = append(p.add, s.ScheduleName)
+	case s.IsEqual:
+		if s.Misses > 0 || !s.IsCopied {
+			p.confirm = append(p.confirm, s.ScheduleName)
+		}
+	case s.Misses >= missesToChange:
+		p.store = append(p.store, job)
+	default:
+		p.miss = append(p.miss, s.ScheduleName)
+	}
+}
+
+func (p *jobPlan) addUnlisted(s jobState) {
+	switch {
+	case s.Misses < missesToEnd:
+		p.miss = append(p.miss, s.ScheduleName)
+	case s.IsStored:
+		p.end = append(p.end, s.ScheduleName)
+	case s.IsExpired:
+		p.forget = append(p.forget, s.ScheduleName)
+	}
+}
+
+func (p *jobPlan) needsLock() bool { return len(p.store)+len(p.end)+len(p.forget) > 0 }
+
+func namesOf(schedules []storage.Recurring) []ScheduleName {
+	names := make([]ScheduleName, len(schedules))
+	for i, s := range schedules {
+		names[i] = ScheduleName{Destination: s.Destination, Key: s.Key}
+	}
+	return names
+}
+
+// checkJobsAtStart returns an error if the relay can't keep its jobs. It changes nothing.
+func (r *Relay) checkJobsAtStart(ctx context.Context) error {
+	if r.jobs.prefix == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
+	if err := r.timers.countMisses(ctx, r.pool, nil, nil); err != nil {
+		return err
+	}
+	return r.timers.checkZones(ctx, r.pool, r.jobs.schedules)
+}
+
+// keepJobs checks the schedules once. While they equal the lists of all relays, it only reads.
+func (r *Relay) keepJobs(ctx context.Context) (time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
+	states, err := r.timers.readJobs(ctx, r.pool, r.jobs)
+	if err != nil {
+		return jobsInterval, err
+	}
+	plan := r.jobs.plan(states)
+	// Confirm outside the transaction, so that one locked schedule can't make other jobs end.
+	if len(plan.confirm)+len(plan.miss) > 0 {
+		err = r.timers.countMisses(ctx, r.pool, plan.confirm, plan.miss)
+	}
+	if err == nil && plan.needsLock() {
+		err = r.changeJobs(ctx)
+	}
+	return jobsInterval, err
+}
+
+// changeJobs plans again under a lock, and then stores and ends schedules. If another session has
+// the lock, the changes are left to the next check.
+func (r *Relay) changeJobs(ctx context.Context) error {
+	var plan jobPlan
+	options := pgx.TxOptions{BeginQuery: r.pool.beginSQL() + `; ` + jobsLockTimeoutSQL}
+	err := pgx.BeginTxFunc(ctx, r.pool, options, func(tx pgx.Tx) error {
+		if locked, err := r.timers.tryLockJobs(ctx, tx, r.jobs.prefix); err != nil || !locked {
+			return err
+		}
+		states, err := r.timers.readJobs(ctx, tx, r.jobs)
+		if err != nil {
+			return err
+		}
+		plan = r.jobs.plan(states)
+		return r.timers.applyJobs(ctx, tx, plan)
+	})
+	if err == nil {
+		r.logJobs(ctx, plan)
+	}
+	return err
+}
+
+func (r *Relay) logJobs(ctx context.Context, plan jobPlan) {
+	for _, name := range namesOf(plan.store) {
+		message := "timer relay: changed a job"
+		if slices.Contains(plan.add, name) {
+			message = "timer relay: stored a job"
+		}
+		r.logger.InfoContext(ctx, message, "destination", name.Destination, "key", name.Key)
+	}
+	for _, name := range plan.end {
+		r.logger.InfoContext(ctx, "timer relay: ended a schedule that no relay has among its jobs", "destination", name.Destination, "key", name.Key)
+	}
+}
