@@ -8,7 +8,7 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// This file has the invariants for MaxAge.
+// This file has the invariants for MaxAge and deadlines.
 
 // earliestDeadline returns the first time at which a message can be too old, which is the case
 // without any slack. The scenario must have a MaxAge.
@@ -36,13 +36,47 @@ func (c *checker) checkTooOld(d *deliveryState) {
 	switch {
 	case !c.outlives(name, 0):
 		c.history.failf("%s failed as too old only %v after it was due", name, time.Since(m.due))
-	case !s.brokerIsPunctual():
+	case !s.brokerIsPunctual(), s.deadlines: // slack does not move a deadline
 	case age < s.maxAge-timingTolerance:
 		c.history.failf("%s failed as too old only %v after its delay with slack had ended", name, age)
 	case m.wasCalled, s.has(outage, throttling, pause), s.mayWaitForKeyEvent(d.key):
 	case s.mayHaveSuspects(): // they take turns
 	case c.workSince(m.firstArrived) < age/4:
 		c.history.failf("%s became too old, although the handlers were mostly idle", name)
+	}
+}
+
+// checkBeforeDeadline checks a message whose handler starts.
+func (c *checker) checkBeforeDeadline(d *deliveryState, got *ladder.Delivery) {
+	if !c.scenario.deadlines {
+		return
+	}
+	deadline := c.messages[d.body].due.Add(c.scenario.maxAge)
+	if got.Expires.Sub(deadline).Abs() >= precision {
+		c.history.failf("%v has the deadline %v instead of %v", d, got.Expires, deadline)
+	}
+	if !time.Now().Before(deadline) {
+		c.history.failf("%v reached a handler %v after its deadline", d, time.Since(deadline))
+	}
+}
+
+// failedBeforeDeadline reports whether a copy has failed because a retry would have come too late.
+func failedBeforeDeadline(m message) bool {
+	reason, _ := m.header.headers[ladder.HeaderFailureReason].(string)
+	return strings.Contains(reason, "would come after its deadline")
+}
+
+// checkRetryWasTooLate checks a message that has failed without waiting for its deadline.
+func (c *checker) checkRetryWasTooLate(d *deliveryState) {
+	s := c.scenario
+	switch {
+	case c.outlives(d.body, max(time.Until(d.due), 0)):
+	case d.unavailable != 0: // the consumer has chosen the wait
+	case s.hasKeys() && s.has(outage, throttling), s.mayWaitForKeyEvent(d.key): // the key is held back
+	case !d.keyPanic.IsZero() && c.outlives(d.body, slices.Max(retryDelays[:])):
+	case s.mayHaveSuspects(): // a crash can use an attempt
+	default:
+		c.history.failf("%s failed as too old, although its retry was due in time", d.body)
 	}
 }
 

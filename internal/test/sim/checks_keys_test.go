@@ -124,7 +124,7 @@ func (c *checker) keyCallEnded(consumer *client, d *deliveryState, r result, wai
 // found the key available since the message's last failure.
 func (c *checker) checkSpared(d *deliveryState, stored message) {
 	last, failedBefore := d.header.headers[ladder.HeaderFailureLast].(int64)
-	counted := stored.header.headers[ladder.HeaderFailureLast] != last
+	counted := stored.header.headers[ladder.HeaderFailureLast] != last && !failedBeforeDeadline(stored)
 	if failedBefore && counted && d.unavailable != 0 && d.keyState != nil && d.keyState.availableAt.UnixMilli() < last {
 		c.history.failf("%v used another attempt in one outage of its key", d)
 	}

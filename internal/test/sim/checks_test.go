@@ -205,6 +205,9 @@ func (c *checker) enqueued(m *queued) {
 func (c *checker) checkFailure(m message, want expectation) {
 	got := m.header.headers[ladder.HeaderAttempt]
 	switch {
+	case failedBeforeDeadline(m):
+		c.checkRetryWasTooLate(c.original(m))
+		return // the expected attempt is that of the retry
 	case failedAsTooOld(m):
 		c.checkTooOld(c.original(m))
 		c.checkHealthyWait(c.original(m))
@@ -279,6 +282,7 @@ func (c *checker) handlerStarted(consumer *client, got *ladder.Delivery) {
 	if early := time.Until(d.due); early >= precision {
 		c.lostOrEarlyf("%v reached a handler %v early", d, early)
 	}
+	c.checkBeforeDeadline(d, got)
 	d.call = c.newCall(consumer, d, got)
 	d.lacksHandler = false
 	c.messages[d.body].wasCalled = true

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// This file draws the features that change each other's timing: MaxAge, slack, a Mux, and replicas
-// that differ.
+// This file draws the features that change each other's timing: MaxAge, deadlines, slack, a Mux,
+// and replicas that differ.
 
 // newDestination is a second destination of the work queue, which an outdated Mux lacks.
 const newDestination = "work.new"
@@ -15,6 +15,7 @@ const newDestination = "work.new"
 // features are settings of the publisher and the consumers. The zero value uses none.
 type features struct {
 	maxAge    time.Duration
+	deadlines bool          // the consumers have no MaxAge, and each message has a deadline maxAge after its due time
 	slack     float64       // Config.Slack of the publisher, and of replicas without a variant
 	withSlack time.Duration // 0 means that the publisher does not use WithSlack
 	mux       bool
@@ -46,6 +47,7 @@ func (s *scenario) addFeatures(seed int) {
 	if oneIn(r, 2) {
 		s.addMux(r)
 	}
+	s.deadlines = s.maxAge > 0 && oneIn(r, 2)
 }
 
 // addVariants changes all replicas but the first. None gets slower, and none prefetches more for
@@ -103,6 +105,6 @@ func (m plannedMessage) destination() string {
 }
 
 func (f features) describe() string {
-	return fmt.Sprintf("MaxAge %v, Slack %v, WithSlack %v, Mux %t, rollout %t, variants %+v",
-		f.maxAge, f.slack, f.withSlack, f.mux, f.rollout, f.variants)
+	return fmt.Sprintf("MaxAge %v, deadlines %t, Slack %v, WithSlack %v, Mux %t, rollout %t, variants %+v",
+		f.maxAge, f.deadlines, f.slack, f.withSlack, f.mux, f.rollout, f.variants)
 }

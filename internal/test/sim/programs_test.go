@@ -58,6 +58,9 @@ func (s *simulation) publish(p *ladder.Publisher, batch []plannedMessage) {
 		for i, m := range batch {
 			content := amqp.Publishing{MessageId: s.messageID(m.name), Body: []byte(m.name)}
 			messages[i] = ladder.Message{Destination: m.destination(), Delay: m.delay, Publishing: content}
+			if s.deadlines {
+				messages[i].Deadline = time.Now().Add(m.delay + s.maxAge)
+			}
 			s.history.addf("%s is given to the publisher with a delay of %v", m.name, m.delay)
 			s.checker.publishing(m)
 		}
@@ -87,6 +90,7 @@ func (s *simulation) publish(p *ladder.Publisher, batch []plannedMessage) {
 // send returns an error, or nil, for each message.
 func send(ctx context.Context, p *ladder.Publisher, messages []ladder.Message, options ...ladder.PublishOption) []error {
 	if m := messages[0]; len(messages) == 1 {
+		options = append(options, ladder.WithDeadline(m.Deadline))
 		return []error{p.PublishDelayed(ctx, m.Destination, m.Delay, m.Publishing, options...)}
 	}
 	errs := make([]error, len(messages))
@@ -104,6 +108,9 @@ func (s *simulation) consumerConfig(from *client, passive bool) ladder.ConsumerC
 		Connection: s.connect(from), Queue: workQueue, Passive: passive,
 		Concurrency: v.concurrency, Prefetch: v.prefetch,
 		Retry: ladder.FixedSteps(retryDelays[:]), MaxAge: s.maxAge, ShutdownTimeout: s.shutdownTimeout,
+	}
+	if s.deadlines {
+		config.MaxAge = 0
 	}
 	observer := latenessObserver{simulation: s, consumer: from}
 	config.Connection.Observer = observer
