@@ -52,9 +52,10 @@ func TestEarlierDeadlineCounts(t *testing.T) {
 		}
 		require.NoError(t, b.Publisher().PublishBatch(t.Context(), batch, ladder.WithDeadline(now.Add(time.Hour))))
 		require.NoError(t, b.Publisher().PublishBatch(t.Context(), batch, ladder.WithDeadline(time.Time{})))
+		var none time.Time
 		want := []time.Time{
 			now.Add(time.Hour), now.Add(time.Minute), now.Add(time.Hour), now.Add(time.Hour),
-			{}, now.Add(time.Minute), now.Add(2 * time.Hour), {},
+			none, now.Add(time.Minute), now.Add(2 * time.Hour), none,
 		}
 		require.Len(t, b.Parked(), len(want))
 		for i, d := range b.Parked() {
