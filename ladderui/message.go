@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"html/template"
 	"strconv"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -25,6 +26,8 @@ type message struct {
 	Origin                 sheet.Origin // set only for failed messages
 	QuotedKey              string       // the routing key, only of a parked message for an exchange
 	ForKey                 string       // the customer key in quotes, only of a failed message that has one
+	TimerKey               string
+	Deadline               time.Time
 
 	failed       *ladder.Delivery // nil for a parked message
 	parked       *ops.Parked      // nil for a failed message
@@ -36,6 +39,8 @@ type message struct {
 func newFailedMessage(d *ladder.Delivery) message {
 	m := message{
 		Message:     overview.FailedMessage(d),
+		TimerKey:    d.TimerKey,
+		Deadline:    d.Expires,
 		Key:         overview.KeyOfFailed(d),
 		MessageID:   d.MessageId,
 		Destination: d.Destination,
@@ -55,6 +60,8 @@ func newFailedMessage(d *ladder.Delivery) message {
 func newParkedMessage(p ops.Parked) message {
 	m := message{
 		Message:     overview.ParkedMessage(p),
+		TimerKey:    p.TimerKey,
+		Deadline:    p.Expires,
 		Key:         overview.KeyOfParked(p),
 		MessageID:   p.MessageID,
 		Destination: p.Destination,

@@ -15,7 +15,7 @@ import (
 // actionFilterFlags has the fields of [filterFlags], with help texts about operators' actions.
 type actionFilterFlags struct {
 	MessageID []string `sep:"none" help:"Only actions whose filter names this identifier. \"ladder history\" also shows the others that took the message. Can be repeated." placeholder:"ID"`
-	ForKey    []string `sep:"none" help:"Only actions whose filter names exactly this key." placeholder:"KEY"`
+	ForKey    []string `sep:"none" help:"Only actions whose filter names exactly this customer key." placeholder:"KEY"`
 	Search    []string `sep:"none" help:"Only actions with this text in their name, operator, queue, filter, note, error or program. Letter case does not matter." placeholder:"TEXT"`
 	Except    []string `sep:"none" help:"Only actions without this text. Can be repeated." placeholder:"TEXT"`
 	Since     []string `sep:"none" help:"Only actions that began at this time or later: \"2026-12-24 09:00\" or 09:00 (today) in this machine's zone, now, or 2h for two hours ago. It also makes the command faster." placeholder:"TIME"`

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -18,6 +19,9 @@ var (
 	messageColumn = column{title: "message", minWidth: 36, isID: true} // a UUID stays whole
 	bodyColumn    = column{title: "body", minor: 1, minWidth: 16, isPreview: true}
 	errorColumn   = column{title: "reason", minWidth: 32}
+
+	timerKeyColumn = column{title: "timer key", minor: 1, minWidth: 20, isOptional: true}
+	deadlineColumn = column{title: "deadline", minor: 2, isOptional: true}
 
 	// wholeErrorColumn can be narrow, because a longer reason is printed below its row.
 	wholeErrorColumn = column{title: "reason", minWidth: 10, isWhole: true}
@@ -78,6 +82,20 @@ func formatShortTime(t time.Time) string {
 
 func timeCell(t time.Time) cell { return cell{text: formatLocalTime(t), short: formatShortTime(t)} }
 
+func deadlineCell(deadline time.Time) cell {
+	if deadline.IsZero() {
+		return cell{}
+	}
+	return timeCell(deadline)
+}
+
+func quoteIfSet(text string) string {
+	if text == "" {
+		return ""
+	}
+	return strconv.Quote(excerpt(text))
+}
+
 // collapseSpace replaces each run of white space, including line breaks, by one space.
 func collapseSpace(text string) string { return strings.Join(strings.Fields(text), " ") }
 
@@ -87,7 +105,7 @@ func reasonCell(reason string) cell { return cell{text: excerpt(reason), short: 
 // would shift the other columns for scripts.
 func withKey(key string, hasKey bool, reason cell) cell {
 	if hasKey {
-		prefix := fmt.Sprintf("(key %q) ", key)
+		prefix := fmt.Sprintf("(customer key %q) ", key)
 		reason.text = strings.TrimSpace(prefix + reason.text)
 		reason.short = strings.TrimSpace(prefix + reason.short)
 	}

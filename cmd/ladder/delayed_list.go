@@ -31,6 +31,8 @@ func printDelayed(out io.Writer, flags *ladderFlags, list iter.Seq[ops.Delayed],
 		{title: "sent", minor: 2},
 		nameColumn("queue", 3),
 		countColumn("next attempt", 4),
+		timerKeyColumn,
+		deadlineColumn,
 		bodyColumn,
 	}
 	return writeTable(out, list, emptyText, columns, func(m ops.Delayed) []any {
@@ -38,7 +40,10 @@ func printDelayed(out io.Writer, flags *ladderFlags, list iter.Seq[ops.Delayed],
 			m.Destination = fmt.Sprintf("exchange %s, key %q", m.ToExchange, m.Destination)
 		}
 		body := bodyPreview(m.Message.ContentType, m.Message.ContentEncoding, m.Message.Body)
-		return []any{m.MessageID, m.Destination, timeIfKnown(m.NotBefore), timeIfKnown(m.Sent), cmp.Or(m.Queue, "-"), m.Attempt, body}
+		return []any{
+			m.MessageID, m.Destination, timeIfKnown(m.NotBefore), timeIfKnown(m.Sent), cmp.Or(m.Queue, "-"), m.Attempt,
+			quoteIfSet(m.TimerKey), deadlineCell(m.Expires), body,
+		}
 	})
 }
 

@@ -34,6 +34,8 @@ func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 		{title: "last"},
 		countColumn("bytes", 4),
 		errorColumn,
+		timerKeyColumn,
+		deadlineColumn,
 		bodyColumn,
 	}
 	err = writeTable(out, list, emptyText, columns, func(d *ladder.Delivery) []any {
@@ -59,7 +61,10 @@ func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 			}
 		}
 		body := bodyPreview(d.ContentType, d.ContentEncoding, d.Body)
-		return []any{d.MessageId, destination, d.Attempt, queue, timeIfKnown(last), len(d.Body), reason, body}
+		return []any{
+			d.MessageId, destination, d.Attempt, queue, timeIfKnown(last), len(d.Body), reason,
+			quoteIfSet(d.TimerKey), deadlineCell(d.Expires), body,
+		}
 	})
 	return truncated, err
 }
@@ -70,6 +75,8 @@ type failedJSON struct {
 	Queue       string     `json:"queue"`
 	Key         string     `json:"key,omitempty"`
 	HasKey      bool       `json:"has_key,omitempty"`
+	TimerKey    string     `json:"timer_key,omitempty"`
+	Expires     time.Time  `json:"expires,omitzero"`
 	Attempts    int        `json:"attempts"`
 	Reason      string     `json:"reason"`
 	First       time.Time  `json:"first_failure,omitzero"`
@@ -87,6 +94,8 @@ func newFailedJSON(d *ladder.Delivery) failedJSON {
 		Headers:     tables.ForJSON(d.Headers),
 		bodyJSON:    newBodyJSON(d.ContentType, d.ContentEncoding, d.Body),
 		Origin:      sheet.OriginOf(d),
+		TimerKey:    d.TimerKey,
+		Expires:     jsontime.OrZero(d.Expires),
 	}
 	if f := d.Failure; f != nil {
 		s.Queue = f.Queue

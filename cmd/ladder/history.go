@@ -34,10 +34,11 @@ If there are more notes than --most, the command lists the latest.
 
 Examples:
   ladder history order-17
+  ladder history --search appointment:4711
   ladder history --queue webhooks --since 1h --search "503"`
 }
 
-const noHistoryHint = `An identifier must be whole. For a part of one or for a customer use --search, and for a queue use --queue.
+const noHistoryHint = `An identifier must be whole. For a part of one, a timer key or a customer use --search, and for a queue use --queue.
 A message has no notes if it still waits for its first attempt, or if that succeeded on time: ordinary successes are not noted.
 A message that was parked, because its destination was not bound, has no note about that.
 A message that waits for a held key may have none either: "ladder retries holds" lists these keys.
@@ -79,7 +80,7 @@ func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 	rows, err := listFormat[ops.Note]{
 		newCSVWriter: sheet.History,
 		emptyText:    request.emptyText("The journal has no notes about messages.", "No note matches."),
-		columns:      []column{{title: "time"}, message, queue, countColumn("attempt", 1), event, reason, program},
+		columns:      []column{{title: "time"}, message, queue, countColumn("attempt", 1), event, reason, program, timerKeyColumn},
 		row: func(n ops.Note) []any {
 			attempt := ""
 			if n.Attempt > 0 {
@@ -87,7 +88,7 @@ func (c *historyCommand) Run(ctx context.Context, flags *ladderFlags, parsed *ko
 			}
 			what := cell{text: describeEvent(n), style: eventStyles[n.Kind]}
 			why := withKey(n.Key, n.HasKey, reasonCell(n.Reason))
-			return []any{timeCell(n.Time), n.MessageID, n.Queue, attempt, what, why, n.Program}
+			return []any{timeCell(n.Time), n.MessageID, n.Queue, attempt, what, why, n.Program, quoteIfSet(n.TimerKey)}
 		},
 	}.print(stdio.out, flags, notes)
 	if err != nil {
@@ -116,7 +117,7 @@ func describeEvent(n ops.Note) string {
 	case n.Kind == ops.NoteLate && !n.Due.IsZero():
 		return "late by " + formatElapsed(n.Due, n.Time)
 	case n.Kind == ops.NoteDeferred:
-		return "deferred, its key was held or busy"
+		return "deferred, its customer key was held or busy"
 	case !n.Next.IsZero() && n.By == "":
 		return fmt.Sprintf("%s, next after %s", n.Kind, formatElapsed(n.Time, n.Next))
 	case n.Kind == ops.NoteCorrected && n.By != "":

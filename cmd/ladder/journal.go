@@ -25,8 +25,8 @@ import (
 // noteFilterFlags has the fields of [filterFlags], with help texts about journal notes.
 type noteFilterFlags struct {
 	MessageID []string `sep:"none" help:"Only messages with this identifier. Can be repeated." placeholder:"ID"`
-	ForKey    []string `sep:"none" help:"Only messages with exactly this key, which is the result of ConsumerConfig.Key." placeholder:"KEY"`
-	Search    []string `sep:"none" help:"Only notes with this text in their reason, identifier, key, queue, destination or operator. Notes have no bodies or headers. Letter case does not matter." placeholder:"TEXT"`
+	ForKey    []string `sep:"none" help:"Only messages with exactly this customer key, which is the result of ConsumerConfig.Key." placeholder:"KEY"`
+	Search    []string `sep:"none" help:"Only notes with this text in their reason, identifier, timer key, customer key, queue, destination or operator. Notes have no bodies or headers. Letter case does not matter." placeholder:"TEXT"`
 	Except    []string `sep:"none" help:"Only notes without this text. Can be repeated." placeholder:"TEXT"`
 	Since     []string `sep:"none" help:"Only what was noted at this time or later: \"2026-12-24 09:00\" or 09:00 (today) in this machine's zone, now, or 2h for two hours ago. It also makes the command faster." placeholder:"TIME"`
 	Until     []string `sep:"none" help:"Only what was noted before this time. A date alone includes that day." placeholder:"TIME"`

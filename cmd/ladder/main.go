@@ -41,7 +41,7 @@ type commandLine struct {
 
 	Status  statusCommand   `cmd:"" group:"Everyday" help:"Show what is wrong, the queues, and why messages fail."`
 	Inspect inspectCommand  `cmd:"" group:"Everyday" help:"Explain each problem and its repair, and show where messages wait."`
-	Find    findCommand     `cmd:"" group:"Everyday" help:"Find a message by its identifier, a customer key or any text."`
+	Find    findCommand     `cmd:"" group:"Everyday" help:"Find a message by its ID, timer key, customer key or any text."`
 	Failed  failedCommands  `cmd:"" group:"Everyday" help:"List, show, replay or drop messages that a consumer gave up on."`
 	Retries retriesCommands `cmd:"" group:"Everyday" help:"Show waiting retries, their causes and holds, from the journal."`
 	History historyCommand  `cmd:"" group:"Everyday" summary:"Show what happened to messages, attempt by attempt." help:"Show what happened to messages, attempt by attempt, from the journal."`

@@ -50,7 +50,11 @@ var parkedColumns = []column{
 	messageColumn,
 	{title: "destination", minWidth: 24},
 	{title: "was due"},
-	countColumn("bytes", 2), nameColumn("not routed by", 3), bodyColumn,
+	countColumn("bytes", 2),
+	nameColumn("not routed by", 3),
+	timerKeyColumn,
+	deadlineColumn,
+	bodyColumn,
 }
 
 func parkedRow(p ops.Parked) []any {
@@ -62,5 +66,5 @@ func parkedRow(p ops.Parked) []any {
 		p.Destination = fmt.Sprintf("exchange %s, key %q", p.ToExchange, p.Key)
 	}
 	body := bodyPreview(p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)
-	return []any{p.MessageID, p.Destination, due, p.Size, p.Exchange, body}
+	return []any{p.MessageID, p.Destination, due, p.Size, p.Exchange, quoteIfSet(p.TimerKey), deadlineCell(p.Expires), body}
 }

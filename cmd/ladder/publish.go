@@ -24,6 +24,7 @@ type publishCommand struct {
 	Header      map[string]string `help:"A header, as NAME=VALUE. Separate several headers with semicolons. For a semicolon in a value, put a backslash before it." placeholder:"NAME=VALUE"`
 	MessageID   string            `help:"The message's identifier. Default: a random one."`
 	Slack       string            `help:"How much longer the message may wait to save hops: a percentage such as 1%, or a duration such as 5m."`
+	Deadline    timeFlag          `help:"The time from which consumers send the message to their failed queue unhandled, such as \"2027-01-02 15:04\" in this machine's zone." placeholder:"TIME"`
 	Declare     bool              `help:"Declare the ladder first, and connect it to --exchange. Adds only missing objects."`
 	Exchange    *string           `help:"Send the message to this exchange of yours, which routes it when it is due." placeholder:"NAME"`
 	ignoredYesFlag
@@ -56,6 +57,9 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 		return err
 	}
 	if err := checkDelay(l, c.Delay); err != nil {
+		return err
+	}
+	if err := checkDeadline(c.Deadline); err != nil {
 		return err
 	}
 	slack, err := parseSlack(c.Slack, time.Duration(c.Delay))
@@ -92,7 +96,7 @@ func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, stdio stre
 	if err != nil {
 		return err
 	}
-	err = publisher.PublishAt(ctx, c.Destination, due, message, ladder.WithSlack(slack))
+	err = publisher.PublishAt(ctx, c.Destination, due, message, ladder.WithSlack(slack), ladder.WithDeadline(time.Time(c.Deadline)))
 	err = errors.Join(err, publisher.Close(context.WithoutCancel(ctx)))
 	if err != nil {
 		return withMissingLadderHint(l, err)
@@ -124,6 +128,14 @@ func checkDelay(l *ladder.Ladder, delay duration) error {
 	}
 	if _, err := l.Units(time.Duration(delay)); err != nil {
 		return fmt.Errorf("%w: %s is longer than the %s of %s: use more levels", ladder.ErrDelayTooLong, delay, formatDuration(l.Horizon()), l)
+	}
+	return nil
+}
+
+// checkDeadline refuses a --deadline in the past, which is probably mistyped.
+func checkDeadline(flag timeFlag) error {
+	if deadline := time.Time(flag); !deadline.IsZero() && deadline.Before(time.Now()) {
+		return fmt.Errorf("%w: --deadline %s is in the past: consumers would not handle the message", errUsage, formatLocalTime(deadline))
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ import (
 type retriesCommands struct {
 	List  retriesListCommand  `cmd:"" help:"List the messages that wait for a retry, why, and until when."`
 	Count retriesCountCommand `cmd:"" help:"Count failed attempts by queue and cause."`
-	Holds retriesHoldsCommand `cmd:"" help:"List the queues and keys that consumers hold back, why, and until when."`
+	Holds retriesHoldsCommand `cmd:"" help:"List the queues and customer keys that consumers hold back, why, and until when."`
 }
 
 const needsJournalHelp = `It needs the journal: set Journal: true in the ladder.Config of the consumers. Their notes arrive within five seconds, and the
@@ -77,6 +77,7 @@ func (c *retriesListCommand) Run(ctx context.Context, flags *ladderFlags, parsed
 			{title: "next due"},
 			{isPipedOnly: true},
 			errorColumn,
+			timerKeyColumn,
 		},
 		row: func(n ops.Note) []any {
 			when := commandline.FromNow(n.Next.Sub(r.At))
@@ -87,7 +88,7 @@ func (c *retriesListCommand) Run(ctx context.Context, flags *ladderFlags, parsed
 				when += ", overdue"
 			}
 			reason := withKey(n.Key, n.HasKey, reasonCell(n.Reason))
-			return []any{n.MessageID, n.Queue, n.Destination, n.Attempt, due, when, reason}
+			return []any{n.MessageID, n.Queue, n.Destination, n.Attempt, due, when, reason, quoteIfSet(n.TimerKey)}
 		},
 	}.print(stdio.out, flags, func(yield func(ops.Note) bool) {
 		for n := range r.Retries(r.query) {
@@ -207,9 +208,9 @@ func latestPeriods(all []ops.Failures, limit int) []ops.Failures {
 
 type retriesHoldsCommand struct {
 	optionalQueueArgument
-	Keys   bool     `help:"List only held keys. Without this flag, JSON and CSV have only whole queues."`
-	ForKey []string `sep:"none" help:"Only the hold of exactly this key. Implies --keys." placeholder:"KEY"`
-	Search []string `sep:"none" help:"Only holds with this text in their queue, key, reason or last error. Letter case does not matter." placeholder:"TEXT"`
+	Keys   bool     `help:"List only held customer keys. Without this flag, JSON and CSV have only whole queues."`
+	ForKey []string `sep:"none" help:"Only the hold of exactly this customer key. Implies --keys." placeholder:"KEY"`
+	Search []string `sep:"none" help:"Only holds with this text in their queue, customer key, reason or last error. Letter case does not matter." placeholder:"TEXT"`
 	Except []string `sep:"none" help:"Only holds without this text. Can be repeated." placeholder:"TEXT"`
 	Since  []string `sep:"none" help:"Only holds that began at this time or later: \"2026-12-24 09:00\" or 09:00 (today) in this machine's zone, now, or 2h for two hours ago." placeholder:"TIME"`
 	Until  []string `sep:"none" help:"Only holds that began before this time. A date alone includes that day." placeholder:"TIME"`
@@ -218,7 +219,7 @@ type retriesHoldsCommand struct {
 
 func (retriesHoldsCommand) Help() string {
 	return `A consumer holds back its queue after its handler has returned ladder.Unavailable. With ConsumerConfig.Key, it holds back only
-the message's key. A probe is the next message that it tries. If its program is killed, the hold stays in this list for up to three
+the message's customer key. A probe is the next message that it tries. If its program is killed, the hold stays in this list for up to three
 more minutes. Busy keys, whose messages only wait for a handler, are named below the list.
 
 ` + needsJournalHelp

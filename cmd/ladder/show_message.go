@@ -45,10 +45,12 @@ func newShownFailed(d *ladder.Delivery) shownMessage {
 	m := shownMessage{Publishing: fields.OfFailed(d), failedIn: f.Queue, summary: []labeledValue{
 		{"Destination", f.Destination},
 		{"Failed in", f.Queue},
-		{"Key", key},
+		{"Timer key", quoteIfSet(f.TimerKey)},
+		{"Customer key", key},
 		{"Reason", f.Reason},
 		{"Attempts", strconv.Itoa(f.Attempts)},
 		{"Was due", formatIfSet(d.NotBefore)},
+		{"Deadline", formatIfSet(f.Expires)},
 		{"First failure", formatIfSet(f.First)},
 		{"Last failure", formatIfSet(f.Last)},
 		{"Exchange", f.Exchange},
@@ -69,7 +71,9 @@ func newShownParked(p ops.Parked) shownMessage {
 	m := shownMessage{Publishing: p.Message, summary: []labeledValue{
 		{"Destination", p.Destination},
 		{"For exchange", p.ToExchange},
+		{"Timer key", quoteIfSet(p.TimerKey)},
 		{"Was due", formatIfSet(p.NotBefore)},
+		{"Deadline", formatIfSet(p.Expires)},
 		{"Not routed by", p.Exchange},
 		{"Routing key", p.Key},
 	}}
@@ -88,9 +92,11 @@ func newShownStopped(d ops.Delayed) shownMessage {
 		{"Destination", d.Destination},
 		{"For exchange", d.ToExchange},
 		{"Queue", d.Queue},
+		{"Timer key", quoteIfSet(d.TimerKey)},
 		{"Next attempt", strconv.Itoa(d.Attempt)},
 		{"Sent", formatIfSet(d.Sent)},
 		{"Due", formatIfSet(d.NotBefore)},
+		{"Deadline", formatIfSet(d.Expires)},
 	}}
 	m.Headers = tables.ForJSON(m.Headers) // also removes the signature
 	m.toJSON = func(details detailsJSON) any {

@@ -23,6 +23,7 @@ type column struct {
 	isPipedOnly bool   // a terminal doesn't need the column
 	isPreview   bool   // the cells lose their end instead of their middle
 	isWhole     bool   // a cell that does not fit is printed below its row
+	isOptional  bool   // the column is left out until one of its cells has a text
 }
 
 // A table aligns its columns, and escapes tabs and line breaks in its cells. On a terminal, it
@@ -41,13 +42,14 @@ const columnGap = 2
 
 // newTable returns a table that begins with the titles of the columns, if there are any.
 func newTable(out io.Writer, indent string, columns ...column) *table {
-	t := &table{out: out, screen: screenOf(out), indent: indent, columns: slices.Clip(columns)}
+	t := &table{out: out, screen: screenOf(out), indent: indent, columns: slices.Clone(columns)}
 	if slices.ContainsFunc(columns, func(c column) bool { return c.title != "" }) {
 		heading := make([]any, len(columns))
 		for i, c := range columns {
 			heading[i] = cell{text: c.title, short: c.shortTitle, style: bold}
 		}
 		t.row(heading...)
+		copy(t.columns, columns) // a title does not make an optional column appear
 	}
 	return t
 }
@@ -64,6 +66,9 @@ func (t *table) row(values ...any) {
 		if i == len(t.columns) {
 			t.columns = append(t.columns, column{})
 		}
+		if c.text != "" {
+			t.columns[i].isOptional = false
+		}
 	}
 	t.rows = append(t.rows, cells)
 }
@@ -76,9 +81,11 @@ func (t *table) Flush() error {
 	}
 	aligned := tabwriter.NewWriter(t.out, 0, 0, 3, ' ', 0)
 	for _, row := range t.rows {
-		texts := make([]string, len(row))
+		var texts []string
 		for i, c := range row {
-			texts[i] = c.text
+			if !t.columns[i].isOptional {
+				texts = append(texts, c.text)
+			}
 		}
 		fmt.Fprintln(aligned, t.indent+strings.Join(texts, "\t"))
 	}
@@ -94,7 +101,7 @@ func (t *table) printFitted() error {
 	}
 	widths := fitColumns(t.columns, whole, t.screen.width-len(t.indent))
 	for i, c := range t.columns {
-		if widths[i] == 0 && !c.isPipedOnly && c.title != "" {
+		if widths[i] == 0 && c.isForTerminal() && c.title != "" {
 			t.dropped = append(t.dropped, c.title)
 		}
 	}
@@ -163,6 +170,8 @@ func (t *table) shortenColumn(i, width int) map[string]string {
 	return short
 }
 
+func (c column) isForTerminal() bool { return !c.isPipedOnly && !c.isOptional }
+
 // format pads a cell to the given width, and paints it.
 func (c column) format(s screen, content cell, width int) string {
 	padding := strings.Repeat(" ", max(width-uniseg.StringWidth(content.text), 0))
@@ -177,7 +186,7 @@ func (c column) format(s screen, content cell, width int) string {
 func fitColumns(columns []column, whole []int, available int) []int {
 	widths := make([]int, len(columns))
 	for i, c := range columns {
-		if c.isPipedOnly {
+		if !c.isForTerminal() {
 			continue
 		}
 		widths[i] = min(whole[i], max(available, 0))

@@ -21,7 +21,7 @@ func (s Search) searchJournal(ctx context.Context) (answer Answer) {
 		answer.NotSearched = []string{"The ladder has no journal, so waiting retries, history and held keys are unknown. A journal has no bodies."}
 		return answer
 	}
-	answer.NotSearched = []string{"The journal has no bodies or headers, so it knows a message only by its ID, key, error, queue and destination."}
+	answer.NotSearched = []string{"The journal has no bodies or headers, so it knows a message only by its ID, timer key, customer key, error, queue and destination."}
 	if err != nil {
 		answer.Places = journalGap(ctx, err)
 		return answer

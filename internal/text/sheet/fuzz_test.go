@@ -44,6 +44,7 @@ func FuzzShowAnyMessage(f *testing.F) {
 		`{"ladder-failure-queue": "pay", "ladder-failure-reason": "POST https://a.example/1: 502", "ladder-failure-key": "c1",
 			"ladder-failure-first": 1800000000000, "ladder-failure-last": 1800000000000, "ladder-attempt": 3, "ladder-destination": "pay"}`,
 		`{"ladder-failure-queue": "pay", "ladder-failure-reason": "declined", "ladder-failure-first": 1800000000000000, "ladder-not-before": -1}`,
+		`{"ladder-timer-key": "=visit:7", "ladder-deadline": 1800000000000000}`,
 		`{"x-death": [{"queue": "pay", "reason": "rejected", "count": 1, "exchange": "shop", "routing-keys": ["pay"], "time": {"$time": 1e15}}]}`,
 		`{"ladder.origin": {"proof": {"$bytes": "\u0000"}, "user": "anna"}, "price": {"$decimal": 255}, "list": [null, true, 1.5, [], {}]}`,
 		strings.Repeat(longName, 30) + "[" + strings.Repeat("null,", 1000) + "0]" + strings.Repeat("}", 30),

@@ -12,14 +12,14 @@ import (
 func Retries(w io.Writer, zone *time.Location) *Writer[ops.Note] {
 	heading := []string{
 		"message_id", "queue", "destination", "attempt", "kind", "time", "time_zone", "next", "next_zone", "overdue",
-		"reason", "cause", "program", "key",
+		"reason", "cause", "program", "key", "timer_key",
 	}
 	return New(w, heading, func(n ops.Note) []string {
 		at, atZone := Time(n.Time, zone)
 		next, nextZone := Time(n.Next, zone)
 		return []string{
 			n.MessageID, n.Queue, n.Destination, strconv.Itoa(n.Attempt), string(n.Kind), at, atZone, next, nextZone, strconv.FormatBool(n.Overdue),
-			n.Reason, n.Cause, n.Program, n.Key,
+			n.Reason, n.Cause, n.Program, n.Key, n.TimerKey,
 		}
 	})
 }
@@ -28,7 +28,7 @@ func Retries(w io.Writer, zone *time.Location) *Writer[ops.Note] {
 func History(w io.Writer, zone *time.Location) *Writer[ops.Note] {
 	heading := []string{
 		"time", "time_zone", "message_id", "queue", "destination", "attempt", "kind", "due", "due_zone", "next", "next_zone",
-		"reason", "cause", "by", "program", "key",
+		"reason", "cause", "by", "program", "key", "timer_key",
 	}
 	return New(w, heading, func(n ops.Note) []string {
 		at, atZone := Time(n.Time, zone)
@@ -36,7 +36,7 @@ func History(w io.Writer, zone *time.Location) *Writer[ops.Note] {
 		next, nextZone := Time(n.Next, zone)
 		return []string{
 			at, atZone, n.MessageID, n.Queue, n.Destination, strconv.Itoa(n.Attempt), string(n.Kind), due, dueZone, next, nextZone,
-			n.Reason, n.Cause, n.By, n.Program, n.Key,
+			n.Reason, n.Cause, n.By, n.Program, n.Key, n.TimerKey,
 		}
 	})
 }

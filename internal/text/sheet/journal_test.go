@@ -38,15 +38,17 @@ func TestSheetsOfTheJournal(t *testing.T) {
 	later := at.Add(time.Minute)
 	note := ops.Note{
 		Time: at, Kind: ops.NoteRetried, Queue: "hooks", Destination: "hook", MessageID: "@id", Attempt: 2, Reason: text, Cause: "cause",
-		Next: later, Overdue: true, By: "+anna", Program: "shop", Key: text, HasKey: true,
+		Next: later, Overdue: true, By: "+anna", Program: "shop", Key: text, HasKey: true, TimerKey: "-visit",
 	}
 	assert.Equal(t, map[string]string{
 		"message_id": "'@id", "queue": "hooks", "destination": "hook", "attempt": "2", "kind": "retried", "time": "2026-12-24 09:00:00", "time_zone": zone,
 		"next": "2026-12-24 09:01:00", "next_zone": zone, "overdue": "true", "reason": safe, "cause": "cause", "program": "shop", "key": safe,
+		"timer_key": "'-visit",
 	}, cellsOf(t, sheet.Retries, note))
 	assert.Equal(t, map[string]string{
 		"message_id": "'@id", "queue": "hooks", "destination": "hook", "attempt": "2", "kind": "retried", "time": "2026-12-24 09:00:00", "time_zone": zone,
 		"due": "", "due_zone": "", "next": "2026-12-24 09:01:00", "next_zone": zone, "reason": safe, "cause": "cause", "by": "'+anna", "program": "shop", "key": safe,
+		"timer_key": "'-visit",
 	}, cellsOf(t, sheet.History, note))
 	assert.Equal(t, map[string]string{
 		"from": "", "from_zone": "", "queue": "hooks", "cause": safe, "reason": safe, "attempts": "7", "retried": "4", "postponed": "2", "failed": "1",

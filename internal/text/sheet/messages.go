@@ -29,7 +29,7 @@ func Failed(w io.Writer, zone *time.Location) *Sorted[*ladder.Delivery] {
 		"message_id", "correlation_id", "destination", "queue", "attempts",
 		"first_failure", "first_failure_zone", "last_failure", "last_failure_zone", "reason",
 	}
-	heading = slices.Concat(heading, contentHeading, []string{"exchange", "routing_key", "claimed_user", "dead_lettered_by", "key"})
+	heading = slices.Concat(heading, contentHeading, []string{"exchange", "routing_key", "claimed_user", "dead_lettered_by", "key"}, timerHeading)
 	failure := func(d *ladder.Delivery) *ladder.Failure { return cmp.Or(d.Failure, &ladder.Failure{}) }
 	at := func(d *ladder.Delivery) time.Time { return failure(d).Last }
 	return newSorted(w, heading, at, func(d *ladder.Delivery) []string {
@@ -43,21 +43,21 @@ func Failed(w io.Writer, zone *time.Location) *Sorted[*ladder.Delivery] {
 		}
 		contents := contentCells(d.Headers, d.ContentType, d.ContentEncoding, d.Body)
 		trailing := []string{o.Exchange, o.RoutingKey, o.User, o.Died(), f.Key}
-		return slices.Concat(leading, contents, trailing)
+		return slices.Concat(leading, contents, trailing, timerCells(d.TimerKey, d.Expires, zone))
 	})
 }
 
 // Parked returns a writer for parked (unroutable) messages, sorted by due time.
 func Parked(w io.Writer, zone *time.Location) *Sorted[ops.Parked] {
 	heading := []string{"message_id", "correlation_id", "destination", "published_for", "due", "due_zone", "exchange"}
-	heading = slices.Concat(heading, contentHeading, []string{"to_exchange", "routing_key"})
+	heading = slices.Concat(heading, contentHeading, []string{"to_exchange", "routing_key"}, timerHeading)
 	at := func(p ops.Parked) time.Time { return p.NotBefore }
 	return newSorted(w, heading, at, func(p ops.Parked) []string {
 		due, dueZone := Time(p.NotBefore, zone)
 		leading := []string{p.MessageID, p.Message.CorrelationId, p.Destination, p.PublishedFor, due, dueZone, p.Exchange}
 		contents := contentCells(p.Message.Headers, p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)
 		trailing := []string{p.ToExchange, p.Key}
-		return slices.Concat(leading, contents, trailing)
+		return slices.Concat(leading, contents, trailing, timerCells(p.TimerKey, p.Expires, zone))
 	})
 }
 
@@ -65,7 +65,7 @@ func Parked(w io.Writer, zone *time.Location) *Sorted[ops.Parked] {
 func Delayed(w io.Writer, zone *time.Location) *Sorted[ops.Delayed] {
 	heading := []string{"message_id", "correlation_id", "destination", "to_exchange", "queue", "attempt", "sent", "sent_zone", "due", "due_zone"}
 	at := func(m ops.Delayed) time.Time { return m.NotBefore }
-	return newSorted(w, slices.Concat(heading, contentHeading), at, func(m ops.Delayed) []string {
+	return newSorted(w, slices.Concat(heading, contentHeading, timerHeading), at, func(m ops.Delayed) []string {
 		sent, sentZone := Time(m.Sent, zone)
 		due, dueZone := Time(m.NotBefore, zone)
 		leading := []string{
@@ -73,8 +73,16 @@ func Delayed(w io.Writer, zone *time.Location) *Sorted[ops.Delayed] {
 			sent, sentZone, due, dueZone,
 		}
 		contents := contentCells(m.Message.Headers, m.Message.ContentType, m.Message.ContentEncoding, m.Message.Body)
-		return slices.Concat(leading, contents)
+		return slices.Concat(leading, contents, timerCells(m.TimerKey, m.Expires, zone))
 	})
+}
+
+var timerHeading = []string{"timer_key", "deadline", "deadline_zone"}
+
+// timerCells returns the cells for the columns in timerHeading.
+func timerCells(timerKey string, deadline time.Time, zone *time.Location) []string {
+	clock, offset := Time(deadline, zone)
+	return []string{timerKey, clock, offset}
 }
 
 var contentHeading = []string{"bytes", "headers", "body_encoding", "body"}

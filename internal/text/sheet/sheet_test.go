@@ -79,15 +79,16 @@ func TestFailed(t *testing.T) {
 	w := sheet.Failed(&out, berlin)
 	require.NoError(t, w.Write(&ladder.Delivery{
 		MessageId: "a", Body: []byte("Grüße"), Headers: amqp.Table{"<n>": math.NaN(), ladder.HeaderAttempt: 3},
+		TimerKey: "=visit", Expires: first,
 		Destination: "mail", Attempt: 3, Failure: &ladder.Failure{Queue: "mailer", Reason: "down", First: first, Last: first.Add(time.Hour), Key: "shop-7", HasKey: true},
 	}))
 	require.NoError(t, w.Write(&ladder.Delivery{MessageId: "b", Body: []byte{0x80}, Attempt: 1}))
 	require.NoError(t, w.Close())
 	assert.Equal(t, []string{
 		"\ufeffmessage_id,correlation_id,destination,queue,attempts,first_failure,first_failure_zone,last_failure,last_failure_zone," +
-			"reason,bytes,headers,body_encoding,body,exchange,routing_key,claimed_user,dead_lettered_by,key",
-		`a,,mail,mailer,3,2026-10-25 02:30:00,UTC+02:00,2026-10-25 02:30:00,UTC+01:00,down,7,"{""<n>"":""NaN""}",text,Grüße,,,,,shop-7`,
-		"b,,,,1,,,,,,1,{},base64,gA==,,,,,", "",
+			"reason,bytes,headers,body_encoding,body,exchange,routing_key,claimed_user,dead_lettered_by,key,timer_key,deadline,deadline_zone",
+		`a,,mail,mailer,3,2026-10-25 02:30:00,UTC+02:00,2026-10-25 02:30:00,UTC+01:00,down,7,"{""<n>"":""NaN""}",text,Grüße,,,,,shop-7,'=visit,2026-10-25 02:30:00,UTC+02:00`,
+		"b,,,,1,,,,,,1,{},base64,gA==,,,,,,,,", "",
 	}, strings.Split(out.String(), "\r\n"))
 }
 
@@ -97,7 +98,7 @@ func TestAnEmptyListHasItsHeading(t *testing.T) {
 	w := sheet.Parked(&out, time.UTC)
 	assert.Empty(t, out.String())
 	require.NoError(t, w.Close())
-	assert.Equal(t, "\ufeffmessage_id,correlation_id,destination,published_for,due,due_zone,exchange,bytes,headers,body_encoding,body,to_exchange,routing_key\r\n", out.String())
+	assert.Equal(t, "\ufeffmessage_id,correlation_id,destination,published_for,due,due_zone,exchange,bytes,headers,body_encoding,body,to_exchange,routing_key,timer_key,deadline,deadline_zone\r\n", out.String())
 }
 
 func TestAnErrorOfTheFileIsReturned(t *testing.T) {
