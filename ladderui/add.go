@@ -105,13 +105,14 @@ func parseTimerLines(form url.Values) (all []timer.Timer, lines []int, err error
 		return nil, nil, err
 	}
 	now := time.Now().In(zone)
-	err = timerlines.Read([]byte(form.Get("lines")), now, func(t timerlines.Timer) error {
+	err = timerlines.Read([]byte(form.Get("lines")), now, form.Has("keep"), func(t timerlines.Timer) error {
 		lines = append(lines, t.Line)
 		all = append(all, timer.Timer{
 			Destination: form.Get("destination"),
 			Key:         t.Key,
 			Delay:       t.Delay,
 			At:          t.At,
+			Deadline:    t.Deadline,
 			ContentType: t.ContentType,
 			Headers:     t.Headers,
 			Body:        t.Body,

@@ -84,3 +84,16 @@ func TestWrongFormsAddNothing(t *testing.T) {
 	s.exec(`DROP TABLE ladder.timers CASCADE`)
 	refused("lines", good, "nothing has changed")
 }
+
+func TestTimersWithDeadlines(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	deadline := time.Now().UTC().Add(2 * time.Hour).Format(time.DateTime)
+	s.text(http.MethodPost, "add", s.addForm(`{"key": "v:1", "delay": "1h", "deadline": "`+deadline+`"}`))
+	contains(t, s.get("timers"), "deadline "+deadline)
+	require.NotContains(t, s.get("timers")+s.get(prefixPath("v:", "move", "1m")), "after its deadline")
+	contains(t, s.get(prefixPath("v:", "move", "3h")), "1 timer would be due after the deadline")
+	action, fields := s.fields("timers", "move")
+	fields.Set("due", "3h")
+	contains(t, s.text(http.MethodPost, action, fields), "Its deadline does not move", "due after its deadline")
+}

@@ -9,6 +9,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/timer"
 )
@@ -36,6 +37,8 @@ func (p *timerPage) Runs() []timer.Run {
 }
 
 type listedTimer struct{ timer.DueEntry }
+
+func (t listedTimer) MissesDeadline() bool { return overview.MissesDeadline(t.Due, t.Deadline) }
 
 func (t listedTimer) Text() string {
 	body := t.Body
@@ -227,6 +230,10 @@ func (h *handler) moveTimer(r *request, destination, key string) (string, error)
 	if err != nil {
 		return "", err
 	}
+	before, err := h.timersWithKey(r.Context(), destination, key)
+	if err != nil {
+		return "", err
+	}
 	verdict, err := h.Timers.Move(r.Context(), h.Database, destination, key, due)
 	done := timerGoneText
 	changed := 0
@@ -235,6 +242,9 @@ func (h *handler) moveTimer(r *request, destination, key string) (string, error)
 		return "", err
 	case verdict == timer.Moved:
 		done = "is due " + commandline.FromNow(time.Until(due)) + ", at " + formatUTC(due) + " UTC."
+		if slices.ContainsFunc(before, func(e timer.Entry) bool { return missesDeadline(e, due) }) {
+			done += " Its deadline does not move and is earlier, so consumers will send the message to their failed queue unhandled."
+		}
 		changed = 1
 	case verdict == timer.TooLate:
 		done = "is already being sent, is unsendable or was resent: it is too late."
@@ -255,6 +265,12 @@ func isWaiting(e timer.Entry) bool    { return e.Attempts == 0 }
 func isBeingSent(e timer.Entry) bool  { return e.Attempts > 0 && !e.Unsendable }
 func isUnsendable(e timer.Entry) bool { return e.Unsendable }
 func isResendable(e timer.Entry) bool { return e.Unsendable || e.BackingOff }
+
+// missesDeadline reports whether a timer can be moved, and would be too old at the given due time.
+func missesDeadline(e timer.Entry, due time.Time) bool {
+	isMovable := isWaiting(e) && e.Error == ""
+	return isMovable && overview.MissesDeadline(due, e.Deadline)
+}
 
 // parseDueTime parses "now", a delay from now, or a time in the named zone. It rejects past times.
 func parseDueTime(text, zoneName string, now time.Time) (due time.Time, err error) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/optional"
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/timer"
 )
@@ -115,6 +116,7 @@ func (s *timerSelection) countUnsendable(ctx context.Context, timers *timer.Time
 }
 
 func isUnsendable(e timer.Entry) bool { return e.Unsendable }
+func isMovable(e timer.Entry) bool    { return e.Attempts == 0 && e.Error == "" }
 
 // reportVerdict prints the outcome of changing one timer. It returns an error if the verdict is
 // TooLate or Absent.
@@ -143,7 +145,8 @@ func unsendableVerdictJSON() map[string]any {
 // prefixChanges counts the results of changing all timers with a prefix.
 type prefixChanges struct {
 	timer.Changes
-	Unsendable int `json:"unsendable"` // how many of the timers in TooLate are unsendable
+	Unsendable   int `json:"unsendable"` // how many of the timers in TooLate are unsendable
+	PastDeadline int `json:"past_deadline,omitzero"`
 }
 
 // outcome describes the changes. aboutUnsendable says what became of the unsendable timers.
@@ -159,6 +162,9 @@ func (c prefixChanges) outcome(verb, aboutUnsendable string) timersOutcome {
 	}
 	if c.Unsendable > 0 {
 		o.text += "\n" + aboutUnsendable
+	}
+	if c.PastDeadline > 0 {
+		o.text += "\n" + describePastDeadline(c.PastDeadline)
 	}
 	return o
 }
@@ -282,6 +288,7 @@ func (timersMoveCommand) Help() string {
 	return `Exits with 1 if there is no such timer, or if a message is already being sent, is unsendable or was resent.
 
 With --prefix, the command asks first: running it twice moves the timers twice. Timers that move into the past are sent at once.
+A deadline does not move, and the command says if a timer is then due after its deadline.
 
 Examples:
   ladder timers move reminders trial-ending:42 --delay 3h
@@ -308,11 +315,11 @@ func (c *timersMoveCommand) Run(ctx context.Context, flags *ladderFlags, stdio s
 		return fmt.Errorf("%w: %s is in the past: use --delay 0s to send the message now", errUsage, due.Local().Format(time.DateTime))
 	}
 	var verdict timer.Verdict
-	var unmoved []timer.Entry
+	var after []timer.Entry
 	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) (err error) {
 		verdict, err = timers.Move(ctx, db, c.Destination, *c.Key, due)
-		if verdict == timer.TooLate {
-			unmoved, err = c.listByKey(ctx, timers, db)
+		if verdict == timer.TooLate || verdict == timer.Moved {
+			after, err = c.listByKey(ctx, timers, db)
 		}
 		return err
 	})
@@ -326,17 +333,51 @@ func (c *timersMoveCommand) Run(ctx context.Context, flags *ladderFlags, stdio s
 			note:   c.Note,
 			count:  1,
 		})
-	case slices.ContainsFunc(unmoved, isUnsendable):
+	case slices.ContainsFunc(after, isUnsendable):
 		text := "The timer is unsendable, and was not moved. " + resendHint
 		outcome := timersOutcome{text: text, json: unsendableVerdictJSON(), failed: true}
 		return outcome.print(flags, stdio)
-	case len(unmoved) == 1 && unmoved[0].Attempts == 0:
+	case len(after) == 1 && after[0].Attempts == 0:
 		const text = `The timer waits for another attempt, and was not moved. Until a relay takes it, you can cancel it or schedule it again.`
 		outcome := timersOutcome{text: text, json: map[string]any{"verdict": verdict}, failed: true}
 		return outcome.print(flags, stdio)
 	}
 	successText := fmt.Sprintf("The timer is due at %s, %s.", due.Local().Format(time.DateTime), commandline.FromNow(due.Sub(now)))
+	missesDeadline := func(e timer.Entry) bool { return isMovable(e) && overview.MissesDeadline(e.Due, e.Deadline) }
+	if verdict == timer.Moved && slices.ContainsFunc(after, missesDeadline) {
+		outcome := timersOutcome{
+			text: successText + "\n" + describePastDeadline(1),
+			json: map[string]any{"verdict": verdict, "past_deadline": 1},
+		}
+		return outcome.print(flags, stdio)
+	}
 	return c.reportVerdict(ctx, flags, stdio, verdict, successText)
+}
+
+func describePastDeadline(timers int) string {
+	return fmt.Sprintf(`The deadline of %s is before the due time. Consumers send such a message to their failed queue unhandled.
+To change a deadline, use "ladder timers schedule".`, pluralize(timers, "timer"))
+}
+
+// countPastDeadline counts the timers with the prefix that would miss their deadline after a move.
+func (s *timerSelection) countPastDeadline(ctx context.Context, flags *ladderFlags, by time.Duration) (n int, err error) {
+	if by < 0 { // such a move takes no timer past its deadline
+		return 0, nil
+	}
+	list := pagedList[timer.Entry, timer.Entry]{
+		options:   timer.ListOptions{Prefix: *s.Prefix},
+		limit:     math.MaxInt,
+		fetchPage: (*timer.Timers).List,
+		key:       func(e timer.Entry) string { return e.Key },
+		row:       func(_ string, e timer.Entry) timer.Entry { return e },
+	}
+	_, err = list.read(ctx, flags, []string{s.Destination}, func(e timer.Entry) bool {
+		if isMovable(e) && overview.MissesDeadline(e.Due.Add(by), e.Deadline) {
+			n++
+		}
+		return true
+	})
+	return n, withNothingChanged(err)
 }
 
 const resendHint = `Use "ladder timers resend" to try again now, or "ladder timers schedule" for a new time.`
@@ -353,8 +394,16 @@ func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, std
 	if by < 0 {
 		direction = "earlier, and send those at once that are then due"
 	}
+	action := fmt.Sprintf("Make %s due %s %s", c.describePrefix(), formatDuration(by.Abs()), direction)
+	pastDeadline, err := c.countPastDeadline(ctx, flags, by)
+	if err != nil {
+		return err
+	}
+	if pastDeadline > 0 {
+		action += fmt.Sprintf(", although %d of them would be due after the deadline", pastDeadline)
+	}
 	prompt := confirmPrompt{
-		action:    fmt.Sprintf("Make %s due %s %s", c.describePrefix(), formatDuration(by.Abs()), direction),
+		action:    action,
 		summarize: c.countFunc(flags),
 		answer:    "move",
 		skip:      c.Yes,
@@ -363,13 +412,14 @@ func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, std
 		return err
 	}
 	var changes prefixChanges
-	err := c.changeCounted(ctx, flags, func(ctx context.Context, timers *timer.Timers, db timer.DB) error {
+	err = c.changeCounted(ctx, flags, func(ctx context.Context, timers *timer.Timers, db timer.DB) error {
 		unsendable, _, err := c.countUnsendable(ctx, timers, db)
 		if err != nil {
 			return err
 		}
 		changes.Changes, err = timers.MoveAll(ctx, db, c.Destination, *c.Prefix, by)
 		changes.Unsendable = min(unsendable, changes.TooLate)
+		changes.PastDeadline = min(pastDeadline, changes.Changed)
 		return err
 	})
 	if err != nil {

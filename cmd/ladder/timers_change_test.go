@@ -123,7 +123,7 @@ func TestUnsendableTimersAreListedAndResent(t *testing.T) {
 	r = s.do("list", "--unsendable", "--most", "1", "-o", "json")
 	assert.Regexp(t, `(?s)"destination": "billing".*"unsendable": true`, r.out)
 	assert.Contains(t, r.err, "more timers than this one")
-	assert.Regexp(t, `error,unsendable\r\n(reminders,[ab]:1,.*,true\r\n){2}(.*,false\r\n){2}$`, s.do("list", "reminders", "-o", "csv").out)
+	assert.Regexp(t, `error,unsendable,deadline,deadline_zone\r\n(reminders,[ab]:1,.*,true,,\r\n){2}(.*,false,,\r\n){2}$`, s.do("list", "reminders", "-o", "csv").out)
 	assert.Equal(t, 2, strings.Count(s.do("list", "reminders").out, "unsendable"))
 
 	for _, selection := range []string{"a:1 --delay 1h", "--prefix a: --by 1h --yes"} {

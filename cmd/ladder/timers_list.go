@@ -140,10 +140,14 @@ func (c *timersListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 	case flags.wantsJSON():
 		return writeJSONList(out, list, func(e listedTimer) listedTimer { return e })
 	case flags.wantsCSV():
-		heading := []string{"destination", "key", "due", "due_zone", "message_id", "attempts", "error", "unsendable"}
+		heading := []string{"destination", "key", "due", "due_zone", "message_id", "attempts", "error", "unsendable", "deadline", "deadline_zone"}
 		record := func(e listedTimer) []string {
 			due, zone := sheet.Time(e.Due, time.Local)
-			return []string{e.Destination, e.Key, due, zone, e.MessageID, strconv.Itoa(e.Attempts), e.Error, strconv.FormatBool(e.Unsendable)}
+			deadline, deadlineZone := sheet.Time(e.Deadline, time.Local)
+			return []string{
+				e.Destination, e.Key, due, zone, e.MessageID, strconv.Itoa(e.Attempts), e.Error, strconv.FormatBool(e.Unsendable),
+				deadline, deadlineZone,
+			}
 		}
 		return sheet.WriteAll(sheet.New(unescaped(out), heading, record), list)
 	}
@@ -161,6 +165,7 @@ func (c *timersListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 		{title: "message id", minor: 4},
 		countColumn("attempts", 3),
 		{title: "error", minWidth: 32},
+		deadlineColumn,
 	}
 	if c.hasPeriod() { // only the query by due time returns bodies
 		columns = append(columns, bodyColumn)
@@ -173,7 +178,7 @@ func (c *timersListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 		}
 		due := timeCell(e.Due)
 		when := commandline.FromNow(time.Until(e.Due))
-		cells := []any{e.Destination, e.Key, due, when, e.MessageID, e.Attempts, failure, e.body}
+		cells := []any{e.Destination, e.Key, due, when, e.MessageID, e.Attempts, failure, deadlineCell(e.Deadline), e.body}
 		return cells[firstColumn:len(columns)]
 	})
 }

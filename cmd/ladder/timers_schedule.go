@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,15 +12,17 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/timerlines"
 	"github.com/rabbitladder/ladder/timer"
 )
 
 type timersScheduleCommand struct {
-	Destination string  `arg:"" help:"The destination of the timers."`
-	File        *string `arg:"" optional:"" help:"A file in UTF-8 with one JSON object on each line. Default: the standard input."`
-	IfAbsent    bool    `help:"Keep timers that wait or are unsendable, instead of replacing them."`
+	Destination string   `arg:"" help:"The destination of the timers."`
+	File        *string  `arg:"" optional:"" help:"A file in UTF-8 with one JSON object on each line. Default: the standard input."`
+	IfAbsent    bool     `help:"Keep timers that wait or are unsendable, instead of replacing them."`
+	Deadline    timeFlag `help:"The deadline of the lines that have none, such as \"2027-01-02 15:04\" in this machine's zone." placeholder:"TIME"`
 	noteFlag
 	ignoredYesFlag
 }
@@ -33,12 +36,16 @@ func (timersScheduleCommand) Help() string {
 A key is text or a whole number: 7 and "7" are the same key. A body is text, an object or an array. An object or an array is sent
 as you wrote it, with the content type application/json. Text has no content type. Set "content_type" for another one.
 
+"deadline" is a time like "at". From then on, consumers send the message to their failed queue instead of handling it.
+A key can occur on a later line again only after "delay": "0s", and not with --if-absent.
+
 A time without an offset is in this machine's zone, and must not be in the past. If a line is wrong, nothing is stored. The limits are
 100000 timers and 64 MiB of input, 64 KiB for a body and 366 days for a delay.
 
 A timer replaces a waiting or unsendable one with the same key, so this is also how you correct an unsendable timer. The new message
 has a new identifier. If an earlier attempt has delivered the old one, consumers get both. Once a timer is being sent or has been sent,
-its key is free again. If you then repeat the command, the message is sent a second time, even with --if-absent.
+its key is free again. If you then repeat the command, the message is sent a second time, even with --if-absent. A timer with
+"delay": "0s" is never replaced.
 
 Examples:
   ladder timers schedule reminders timers.jsonl
@@ -54,6 +61,9 @@ func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, std
 			c.Destination, commandline.For("timers schedule DESTINATION", c.Destination))
 	}
 	if _, err := flags.databaseConfig(); err != nil {
+		return err
+	}
+	if err := checkDeadline(c.Deadline); err != nil {
 		return err
 	}
 	all, err := interruptibly(ctx.Done(), func() ([]timer.Timer, error) { return c.read(ctx, stdio.in, flags.invocation.unknownZone) })
@@ -75,12 +85,17 @@ func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, std
 	if len(before) == 0 {
 		defer c.warnOfNewDestination(ctx, flags, stdio)
 	}
-	var replaced, kept int
-	for _, r := range results {
+	var replaced, kept, pastDeadline int
+	for i, r := range results {
 		if r.Kept {
 			kept++
-		} else if r.Replaced {
+			continue
+		}
+		if r.Replaced {
 			replaced++
+		}
+		if overview.MissesDeadline(r.Due, all[i].Deadline) {
+			pastDeadline++
 		}
 	}
 	stored := "timers for " + c.Destination
@@ -97,10 +112,12 @@ func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, std
 	if kept > 0 {
 		text += fmt.Sprintf(" Kept %s.", pluralize(kept, "existing timer"))
 	}
-	outcome := timersOutcome{
-		text: text,
-		json: map[string]int{"scheduled": scheduled, "replaced": replaced, "kept": kept},
+	counts := map[string]int{"scheduled": scheduled, "replaced": replaced, "kept": kept}
+	if pastDeadline > 0 {
+		text += "\n" + describePastDeadline(pastDeadline)
+		counts["past_deadline"] = pastDeadline
 	}
+	outcome := timersOutcome{text: text, json: counts}
 	return outcome.print(flags, stdio)
 }
 
@@ -147,18 +164,22 @@ func (c *timersScheduleCommand) read(ctx context.Context, in io.Reader, unknownZ
 		return nil, err
 	}
 	var all []timer.Timer
-	err = timerlines.Read(input, time.Now(), func(line timerlines.Timer) error {
+	err = timerlines.Read(input, time.Now(), c.IfAbsent, func(line timerlines.Timer) error {
 		if len(all) == timer.MaxBatch {
 			return fmt.Errorf("the input must have at most %d timers: split it", timer.MaxBatch)
 		}
 		if unknownZone != "" && line.At.Location() == time.Local {
 			return localTimeError(unknownZone, `"at"`)
 		}
+		if unknownZone != "" && line.Deadline.Location() == time.Local {
+			return localTimeError(unknownZone, `"deadline"`)
+		}
 		t := timer.Timer{
 			Destination: c.Destination,
 			Key:         line.Key,
 			Delay:       line.Delay,
 			At:          line.At,
+			Deadline:    cmp.Or(line.Deadline, time.Time(c.Deadline)),
 			ContentType: line.ContentType,
 			Headers:     line.Headers,
 			Body:        line.Body,

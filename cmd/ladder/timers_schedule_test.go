@@ -108,3 +108,26 @@ func TestADestinationWithSchedulesGetsNoNote(t *testing.T) {
 	s.repeat("reminders", "digest")
 	assert.Empty(t, s.feed(`{"key": "a", "delay": "1h"}`).err)
 }
+
+func TestTimersWithDeadlines(t *testing.T) {
+	t.Parallel()
+	s := newTimerFixture(t)
+	s.schedule(s.pool, "none", time.Hour, "")
+	assert.NotContains(t, s.do("list", "reminders").out, "deadline")
+	soon := time.Now().Add(2 * time.Hour).Truncate(time.Second)
+	const input = `{"key": "v:1", "delay": "1h"}` + "\n" + `{"key": "v:2", "delay": "1h", "deadline": "2100-01-02 15:04"}`
+	assert.Equal(t, exitUsage, s.feed(input, "--deadline", "2001-01-02").code)
+	assert.Equal(t, ran{0, "Scheduled 2 timers for reminders.\n", ""}, s.feed(input, "--deadline", soon.Format(time.RFC3339)))
+	assert.WithinDuration(t, soon, s.listed()[1].Deadline, 0)
+	assert.Regexp(t, `(?s)deadline.*\nv:2 .* 2100-01-02 15:04:00`, s.do("list", "reminders").out)
+	assert.Contains(t, csvColumn(t, s.do("list", "reminders", "-o", "csv"), "deadline"), "2100-01-02 15:04:00")
+
+	r := s.answering("move", "move", "reminders", "--prefix", "v:", "--by", "3h")
+	assert.Contains(t, r.err, "1 of them would be due after the deadline")
+	assert.Contains(t, r.out, "The deadline of 1 timer is before the due time.")
+	assert.Equal(t, "Moved 2 timers.\n", s.do("move", "reminders", "--prefix", "v:", "--by=-3h", "--yes").out)
+	assert.NotContains(t, s.do("move", "reminders", "v:2", "--delay", "3h").out, "deadline")
+	assert.Contains(t, s.do("move", "reminders", "v:1", "--delay", "3h").out, "The deadline of 1 timer")
+	assert.JSONEq(t, `{"verdict": "moved", "past_deadline": 1}`, s.do("move", "reminders", "v:1", "--delay", "4h", "-o", "json").out)
+	assert.Contains(t, s.feed(`{"key": "v:3", "delay": "3h"}`, "--deadline", soon.Format(time.RFC3339)).out, "The deadline of 1 timer")
+}

@@ -41,3 +41,8 @@ func TimerProblems(overdue time.Duration, unsendable, paused int64, schedulesBlo
 	}
 	return all
 }
+
+// MissesDeadline reports whether a timer's message is too old when it is due. A zero deadline is none.
+func MissesDeadline(due, deadline time.Time) bool {
+	return !deadline.IsZero() && !due.Before(deadline)
+}

@@ -25,6 +25,7 @@ type Timer struct {
 	Key         string
 	Delay       time.Duration
 	At          time.Time
+	Deadline    time.Time
 	ContentType string
 	Headers     map[string]string
 	Body        []byte
@@ -33,8 +34,11 @@ type Timer struct {
 // Read calls fn for each timer in the input. Read stops at the first error, and adds the line
 // number to the error. A time in the past is an error. A time without a UTC offset is interpreted
 // in now.Location().
-func Read(input []byte, now time.Time, fn func(Timer) error) error {
-	lineOf := map[string]int{}
+//
+// As in timer.ScheduleMany, a key can occur again only after a timer without a delay, and only if
+// the timers are not stored with IfAbsent.
+func Read(input []byte, now time.Time, ifAbsent bool, fn func(Timer) error) error {
+	lineOf := map[string]int{} // 0 if the key can occur again
 	err := eachLine(input, func(number int, line []byte) error {
 		t, err := parseTimer(line, now)
 		switch {
@@ -45,6 +49,9 @@ func Read(input []byte, now time.Time, fn func(Timer) error) error {
 		}
 		t.Line = number
 		lineOf[t.Key] = number
+		if isUndelayed := t.Delay == 0 && t.At.IsZero(); isUndelayed && !ifAbsent {
+			lineOf[t.Key] = 0
+		}
 		return fn(t)
 	})
 	if err == nil && len(lineOf) == 0 { // empty input can mean that an earlier command in a shell pipeline failed
@@ -78,12 +85,12 @@ func eachLine(input []byte, fn func(number int, line []byte) error) error {
 }
 
 func parseTimer(line []byte, now time.Time) (t Timer, err error) {
-	var at, delay, body, bodyType string
-	texts := map[string]*string{"key": &t.Key, "at": &at, "delay": &delay, "body": &body, "content_type": &t.ContentType}
+	var at, delay, deadline, body, bodyType string
+	texts := map[string]*string{"key": &t.Key, "at": &at, "delay": &delay, "deadline": &deadline, "body": &body, "content_type": &t.ContentType}
 	err = eachField(line, func(name string, value json.RawMessage) (err error) {
 		switch {
 		case name != "headers" && texts[name] == nil:
-			return fmt.Errorf("unknown field %.100q: the fields are key, at, delay, body, content_type and headers", name)
+			return fmt.Errorf("unknown field %.100q: the fields are key, at, delay, deadline, body, content_type and headers", name)
 		case string(value) == "null":
 		case name == "headers":
 			t.Headers, err = parseHeaders(value)
@@ -119,6 +126,9 @@ func parseTimer(line []byte, now time.Time) (t Timer, err error) {
 	if t.Delay < 0 || timeHasPassed {
 		return t, fmt.Errorf(`%.100q is in the past: use "delay": "0s" to send the message now`, cmp.Or(at, delay))
 	}
+	if t.Deadline, err = parseDeadline(deadline, now); err != nil {
+		return t, fmt.Errorf("deadline %w", err)
+	}
 	t.Body = []byte(body)
 	t.ContentType = cmp.Or(t.ContentType, bodyType)
 	return t, nil
@@ -142,6 +152,18 @@ func parseTime(text string, zone *time.Location) (time.Time, error) {
 		return at, nil
 	}
 	return commandline.ParseTime(text, zone)
+}
+
+// parseDeadline returns the zero time for an empty text.
+func parseDeadline(text string, now time.Time) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	deadline, err := parseTime(text, now.Location())
+	if err == nil && deadline.Before(now) {
+		err = fmt.Errorf("%.100q is in the past: consumers would not handle the message", text)
+	}
+	return deadline, err
 }
 
 func parseHeaders(object json.RawMessage) (map[string]string, error) {

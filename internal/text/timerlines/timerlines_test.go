@@ -41,7 +41,7 @@ func TestLongLineIsRefused(t *testing.T) {
 }
 
 func readOne(line string) (one Timer, err error) {
-	err = Read([]byte(line), time.Now(), func(t Timer) error {
+	err = Read([]byte(line), time.Now(), false, func(t Timer) error {
 		one = t
 		return nil
 	})
@@ -81,6 +81,34 @@ func TestNumbersAsKeysAndJSONAsBodies(t *testing.T) {
 	}
 }
 
+func TestDeadlinesAreWrittenLikeDueTimes(t *testing.T) {
+	t.Parallel()
+	for _, text := range []string{"2100-01-02 15:04", "2100-01-02", "2100-01-02T15:04:05.5+02:00"} {
+		got, err := readOne(fmt.Sprintf(`{"key": 1, "at": %q, "deadline": %[1]q}`, text))
+		require.NoError(t, err)
+		assert.Equal(t, got.At, got.Deadline)
+	}
+	for value, want := range map[string]string{
+		`"01/02/2100"`:           "deadline .*is ambiguous",
+		`1798761600`:             "deadline 1798761600: must be text",
+		`"0001-01-01T00:00:00Z"`: "deadline .*is in the past",
+	} {
+		_, err := readOne(`{"key": 1, "delay": "1h", "deadline": ` + value + `}`)
+		assert.Regexp(t, want, err)
+	}
+}
+
+func TestOnlyTheKeyOfAnUndelayedMessageCanBeRepeated(t *testing.T) {
+	t.Parallel()
+	const undelayed, delayed = `{"key": 1, "delay": "0s"}` + "\n", `{"key": 1, "delay": "1h"}` + "\n"
+	read := func(input string, ifAbsent bool) error {
+		return Read([]byte(input), time.Now(), ifAbsent, func(Timer) error { return nil })
+	}
+	require.NoError(t, read(undelayed+undelayed+delayed, false))
+	require.ErrorContains(t, read(undelayed+delayed+undelayed, false), `line 3: the key "1" is also on line 2`)
+	require.ErrorContains(t, read(undelayed+undelayed, true), "also on line 1")
+}
+
 // textOf returns the text of a string or null, and other values as they are written.
 func textOf(value json.RawMessage) (text string) {
 	if json.Unmarshal(value, &text) != nil {
@@ -92,12 +120,14 @@ func textOf(value json.RawMessage) (text string) {
 func FuzzRead(f *testing.F) {
 	f.Add(Example + "\r\n\n" + `{"key": "b", "at": "2027-01-02 15:04", "content_type": null, "headers": {"a": "\ud83d\ude00"}}`)
 	f.Add(Example + "\n" + Example)
+	f.Add(`{"key": "a", "delay": "0s", "deadline": "2027-01-02 15:04"}` + "\n" + `{"key": "a", "delay": "1h", "deadline": null}`)
+	f.Add(`{"key": "a", "at": "2027-01-02", "deadline": "0001-01-01T00:00:00Z"}`)
 	f.Add(`{"key": 9007199254740993, "delay": ".5d", "body": {"id": [7]}}`)
 	f.Add(`{"key": "\ud83d", "at": "2027-01-02T15:04:05Z"}`)
 	now := time.Date(2026, 12, 24, 9, 0, 0, 0, time.FixedZone("", 3600))
 	f.Fuzz(func(t *testing.T, input string) {
 		read := func(input string) (all []Timer, err error) {
-			err = Read([]byte(input), now, func(line Timer) error {
+			err = Read([]byte(input), now, false, func(line Timer) error {
 				all = append(all, line)
 				return nil
 			})
@@ -113,8 +143,9 @@ func FuzzRead(f *testing.F) {
 		require.NotEmpty(t, all)
 		keys := map[string]bool{"": true}
 		for _, line := range all {
-			require.False(t, keys[line.Key], "the key is empty or occurs twice")
-			keys[line.Key] = true
+			require.False(t, keys[line.Key], "the key is empty, or a waiting timer has it")
+			keys[line.Key] = line.Delay > 0 || !line.At.IsZero()
+			require.True(t, line.Deadline.IsZero() || !line.Deadline.Before(now), line)
 			require.True(t, line.At.IsZero() && line.Delay >= 0 || line.Delay == 0 && !line.At.Before(now), line)
 			require.True(t, utf8.ValidString(line.Key) && utf8.Valid(line.Body), line)
 			var standard struct{ Key, Body json.RawMessage }
