@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"html/template"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/rabbitladder/ladder"
@@ -78,6 +79,7 @@ func (h *handler) changeSchedule(r *request) (actionResult, error) {
 	if err != nil {
 		return actionResult{}, err
 	}
+	destination := r.PostForm.Get("destination")
 	var done string
 	var change func(context.Context, timer.DB, string, string) (bool, error)
 	var kind ops.ActionKind
@@ -93,16 +95,26 @@ func (h *handler) changeSchedule(r *request) (actionResult, error) {
 	case "end":
 		change = h.Timers.EndRepeat
 		kind = actionEndSchedule
-		done = "is ended. A program that calls `Repeat` at its start creates it again."
+		if done, err = h.describeEnd(r.Context(), destination, key); err != nil {
+			return actionResult{}, err
+		}
 	default:
 		return actionResult{}, errUnknownAction(r)
 	}
-	destination := r.PostForm.Get("destination")
 	if found, err := change(r.Context(), h.Database, destination, key); err != nil || !found {
 		return actionResult{}, cmp.Or(err, errNoSchedule)
 	}
 	h.auditedOperator(r, describeKeys(destination, key)).NoteAction(r.Context(), kind, 1)
 	return actionResult{Key: key, Text: done}, nil
+}
+
+// describeEnd returns the text for a schedule that is about to be ended, which says if it will return.
+func (h *handler) describeEnd(ctx context.Context, destination, key string) (string, error) {
+	found, err := h.Timers.Schedules(ctx, h.Database, destination, timer.ListOptions{Prefix: key, Limit: 1})
+	if slices.ContainsFunc(found, func(e timer.ScheduleEntry) bool { return e.Key == key && e.Job }) {
+		return "is ended, but it returns within a minute while a relay has it in `RelayConfig.Jobs`. To stop its runs, pause it then.", err
+	}
+	return "is ended. A program that calls `Repeat` at its start creates it again.", err
 }
 
 // runNow handles the button "Run now", which adds an extra run of a schedule. For other buttons it

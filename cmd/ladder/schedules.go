@@ -31,9 +31,9 @@ type timersSchedulesCommand struct {
 }
 
 func (timersSchedulesCommand) Help() string {
-	return `Programs create schedules with Repeat. The column "zone" shows the time zone of the cron expression, but the next runs
-are shown in this machine's zone. A schedule is active, paused, overdue (a run has been due for over a minute) or unreadable
-(this command does not understand it).
+	return `Programs create schedules with Repeat or RelayConfig.Jobs. The column "zone" shows the time zone of the cron expression, but the
+next runs are shown in this machine's zone. A schedule is active, paused, overdue (a run has been due for over a minute) or
+unreadable (this command does not understand it).
 
 Examples:
   ladder timers schedules
@@ -102,7 +102,7 @@ func printSchedules(out io.Writer, flags *ladderFlags, list iter.Seq[listedSched
 	case flags.wantsJSON():
 		return writeJSONList(out, list, func(s listedSchedule) listedSchedule { return s })
 	case flags.wantsCSV():
-		heading := []string{"destination", "key", "cron", "zone", "skip_late_seconds", "state", "error", "next", "next_zone", "second", "second_zone", "third", "third_zone"}
+		heading := []string{"destination", "key", "cron", "zone", "skip_late_seconds", "state", "error", "next", "next_zone", "second", "second_zone", "third", "third_zone", "job"}
 		return sheet.WriteAll(sheet.New(unescaped(out), heading, listedSchedule.csvRecord), list)
 	}
 	columns := []column{
@@ -129,7 +129,7 @@ func (s listedSchedule) csvRecord() []string {
 		clock, zone := sheet.Time(at, time.Local)
 		record = append(record, clock, zone)
 	}
-	return record
+	return append(record, strconv.FormatBool(s.Job))
 }
 
 // tableRow returns the schedule's row in the table. Each time has its own zone abbreviation,
@@ -270,7 +270,8 @@ const recreatedHint = "A program that calls Repeat at its start creates it again
 
 func (timersEndCommand) Help() string {
 	return `The schedule and its unsendable runs are deleted. ` + recreatedHint + `
-Use "ladder timers pause" to stop such a schedule. Runs that are already on their way still arrive.
+So does a relay that has it in RelayConfig.Jobs. Use "ladder timers pause" to stop such a schedule.
+Runs that are already on their way still arrive.
 Exits with 1 if there is no such schedule.
 
 Examples:
@@ -278,11 +279,31 @@ Examples:
 }
 
 func (c *timersEndCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	isJob, err := c.isJob(ctx, flags)
+	if err != nil {
+		return withNothingChanged(err)
+	}
+	hint := recreatedHint
+	if isJob {
+		hint = "The job will return."
+		fmt.Fprintln(stdio.err, "This schedule is a job. It returns within a minute while a relay has it in RelayConfig.Jobs.")
+		fmt.Fprintf(stdio.err, "To stop its runs, pause it instead: %s.\n", commandline.For("timers pause", c.Destination, c.Key))
+	}
 	prompt := confirmPrompt{action: "Delete the " + c.name() + " and its unsendable runs", answer: "end", skip: c.Yes}
 	if err := prompt.askAboutTimers(ctx, flags, stdio); err != nil {
 		return err
 	}
-	return c.apply(ctx, flags, stdio, "end schedule", (*timer.Timers).EndRepeat, "The schedule and its unsendable runs are deleted. "+recreatedHint)
+	return c.apply(ctx, flags, stdio, "end schedule", (*timer.Timers).EndRepeat, "The schedule and its unsendable runs are deleted. "+hint)
+}
+
+// isJob reports whether the schedule exists and belongs to a relay's list of jobs.
+func (a *scheduleArguments) isJob(ctx context.Context, flags *ladderFlags) (isJob bool, err error) {
+	err = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
+		found, err := timers.Schedules(ctx, db, a.Destination, timer.ListOptions{Prefix: a.Key, Limit: 1})
+		isJob = slices.ContainsFunc(found, func(e timer.ScheduleEntry) bool { return e.Key == a.Key && e.Job })
+		return err
+	})
+	return isJob, err
 }
 
 type timersExplainCommand struct {
