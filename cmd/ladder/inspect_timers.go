@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
@@ -30,7 +32,9 @@ const (
 // A timersCheck has the status of timers and schedules, or the reason why it is unknown.
 type timersCheck struct {
 	*timer.Status
-	Error string `json:"error,omitempty"`
+	// MissingIndexes has the SQL statements for the indexes that Migrate has left to the operator.
+	MissingIndexes []string `json:"missing_indexes,omitempty"`
+	Error          string   `json:"error,omitempty"`
 }
 
 // checkTimers reads the status of the timers. It returns nil if no database is configured. If
@@ -49,12 +53,16 @@ func (f *ladderFlags) checkTimers(ctx context.Context, isPatient bool) *timersCh
 	why := fmt.Sprintf("the database has not answered within %s", limit)
 	for {
 		var status timer.Status
+		var statements []string
 		err := f.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) (err error) {
-			status, err = timers.Status(ctx, db)
+			if status, err = timers.Status(ctx, db); err != nil {
+				return err
+			}
+			statements, err = inside.Of(timers).MissingIndexes(ctx, timers, db)
 			return err
 		})
 		if err == nil {
-			return &timersCheck{Status: &status}
+			return &timersCheck{Status: &status, MissingIndexes: statements}
 		}
 		if time.Now().Before(end) { // otherwise the previous attempt's error says more
 			why = redactPasswords(f.describeError(err), false)
@@ -129,6 +137,18 @@ func (c *timersCheck) migrateHint() string {
 		return ""
 	}
 	return "The timer tables are outdated. Schedules work only after you have called Migrate of package timer as the tables' owner."
+}
+
+// printMissingIndexes does not wrap the statements, so that they can be copied.
+func (c *timersCheck) printMissingIndexes(out io.Writer) {
+	if c == nil || len(c.MissingIndexes) == 0 {
+		return
+	}
+	printParagraph(out, cell{text: "NOTE"}, "Migrate has left out an index, because its table is large. Timers work without it, but more slowly. "+
+		"As the tables' owner, run each of these statements outside a transaction:")
+	for _, statement := range c.MissingIndexes {
+		fmt.Fprintln(out, "  "+statement)
+	}
 }
 
 func (c *timersCheck) unseen() []string {

@@ -37,6 +37,10 @@ func TestInspectChecksTimers(t *testing.T) {
 	}
 	assert.Regexp(t, `All is well\.\s+Timers and schedules were checked`, do("inspect", "--database", s.url))
 
+	s.exec(`DROP INDEX ladder.timers_due_name`)
+	statement := "CREATE INDEX CONCURRENTLY timers_due_name ON "
+	assert.Regexp(t, `\n  `+statement+`.*`+s.schema+`.*;\n`, do("inspect", "--database", s.url))
+
 	s.leaving("reminders", "a", never, 1)
 	s.repeat("reminders", "overdue")
 	s.repeat("reminders", "paused")
@@ -48,6 +52,9 @@ func TestInspectChecksTimers(t *testing.T) {
 	require.NoError(t, json.Unmarshal([]byte(do("inspect", "--database", s.url, "-o", "json")), &report))
 	assert.Empty(t, report.Findings)
 	assert.EqualValues(t, 1, report.Timers.Unsendable)
+	require.Len(t, report.Timers.MissingIndexes, 1)
+	s.exec(report.Timers.MissingIndexes[0])
+	assert.NotContains(t, do("inspect", "--database", s.url), statement)
 	assert.Empty(t, do("verify", "--database", s.url))
 
 	silent, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
