@@ -34,31 +34,31 @@ const (
 	maxJobs = 1000
 )
 
-// A jobList is the validated JobPrefix and Jobs of a [RelayConfig]. Without a prefix, a relay leaves
-// all schedules as they are.
+// A jobList is the validated JobPrefix and Jobs of a [RelayConfig].
 type jobList struct {
 	prefix    string
 	schedules []storage.Recurring
 }
 
-func (t *Timers) newJobList(config RelayConfig) (jobList, error) {
+// newJobList returns nil if the relay is to leave all schedules as they are.
+func (t *Timers) newJobList(config RelayConfig) (*jobList, error) {
 	switch {
 	case len(config.Jobs) > maxJobs:
-		return jobList{}, fmt.Errorf("%w: Jobs has %d schedules, the limit is %d: store schedules that belong to your data with Repeat",
+		return nil, fmt.Errorf("%w: Jobs has %d schedules, the limit is %d: store schedules that belong to your data with Repeat",
 			ladder.ErrInvalidConfig, len(config.Jobs), maxJobs)
 	case config.JobPrefix == "" && len(config.Jobs) > 0:
-		return jobList{}, fmt.Errorf(`%w: Jobs needs a JobPrefix, such as "job:", with which all their keys begin`, ladder.ErrInvalidConfig)
+		return nil, fmt.Errorf(`%w: Jobs needs a JobPrefix, such as "job:", with which all their keys begin`, ladder.ErrInvalidConfig)
 	case config.JobPrefix == "":
-		return jobList{}, nil
+		return nil, nil //nolint:nilnil // most relays have no jobs
 	}
 	schedules, err := t.checkSync(config.JobPrefix, config.Jobs)
 	if err != nil {
-		return jobList{}, fmt.Errorf("%w: JobPrefix and Jobs: %w", ladder.ErrInvalidConfig, err)
+		return nil, fmt.Errorf("%w: JobPrefix and Jobs: %w", ladder.ErrInvalidConfig, err)
 	}
 	for i := range schedules {
 		schedules[i].Body = bytes.Clone(schedules[i].Body)
 	}
-	return jobList{prefix: config.JobPrefix, schedules: schedules}, nil
+	return &jobList{prefix: config.JobPrefix, schedules: schedules}, nil
 }
 
 // A jobState compares one schedule in the database with a relay's list.
@@ -80,7 +80,7 @@ type jobPlan struct {
 	end, forget   []ScheduleName
 }
 
-func (l jobList) plan(states []jobState) (p jobPlan) {
+func (l *jobList) plan(states []jobState) (p jobPlan) {
 	for _, s := range states {
 		if s.Place == nil {
 			p.addUnlisted(s)
@@ -130,7 +130,7 @@ func namesOf(schedules []storage.Recurring) []ScheduleName {
 
 // checkJobsAtStart returns an error if the relay can't keep its jobs. It changes nothing.
 func (r *Relay) checkJobsAtStart(ctx context.Context) error {
-	if r.jobs.prefix == "" {
+	if r.jobs == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)

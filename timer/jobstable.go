@@ -41,7 +41,7 @@ WITH given AS (
 )
 SELECT coalesce(json_agg(compared ORDER BY destination, key), '[]')::text FROM compared`
 
-func (t *Timers) readJobs(ctx context.Context, db DB, list jobList) ([]jobState, error) {
+func (t *Timers) readJobs(ctx context.Context, db DB, list *jobList) ([]jobState, error) {
 	given, err := toJSON(list.schedules)
 	if err != nil {
 		return nil, err
