@@ -24,11 +24,20 @@ const (
 	Absent Verdict = "absent"
 )
 
-const (
-	cancelSQL = `
+// cancelSQL deletes the timers with a key, except irreplaceable messages that are not the newest.
+var cancelSQL = `
 WITH gone AS (DELETE FROM ladder.timers WHERE destination = $1 AND key = $2 RETURNING true),
-dropped AS (DELETE FROM ladder.outbox WHERE destination = $1 AND key = $2 AND ` + isDeletableSQL + ` RETURNING attempts)` + countCancelledSQL
+dropped AS (
+    DELETE FROM ladder.outbox AS o WHERE destination = $1 AND key = $2 AND ` + isDeletableSQL + ` AND CASE WHEN ` + isIrreplaceableSQL("o") + `
+        THEN NOT EXISTS (SELECT FROM gone) AND due = (SELECT max(due) FROM ladder.outbox WHERE destination = $1 AND key = $2)
+        ELSE true END
+    RETURNING attempts
+)` + countCancelledSQL
 
+// countUncancelledSQL is countOutboxSQL without the older messages that cancelSQL leaves on purpose.
+var countUncancelledSQL = countOutboxSQL + ` AND NOT (` + isDeletableSQL + ` AND ` + isIrreplaceableSQL("outbox") + `)`
+
+const (
 	// countCancelledSQL is the end of a statement that deletes waiting timers in the CTE "gone" and
 	// unsendable timers in the CTE "dropped". The SELECT returns the two counts of [Changes]. It
 	// reads "gone" first, so that rows of ladder.timers are locked before rows of ladder.outbox.
@@ -43,6 +52,9 @@ SELECT count(*), 0 FROM moved`
 
 // Cancel deletes a timer. If db is a transaction, the deletion takes effect on commit. The verdict
 // is [Cancelled], [TooLate] or [Absent].
+//
+// If several outbox messages have the key, Cancel takes only the newest. [Timers.CancelAll] takes
+// them all.
 //
 // Cancel does not end a schedule from [Timers.Repeat]: the verdict is [Absent], and the runs go on.
 // Use [Timers.EndRepeat] for a schedule.
@@ -106,7 +118,7 @@ func checkSelection(destination, key string) error {
 }
 
 func (p postgres) Delete(ctx context.Context, db DB, destination, key string) (Changes, error) {
-	return p.execChange(ctx, db, cancelSQL, countOutboxSQL, destination, key)
+	return p.execChange(ctx, db, cancelSQL, countUncancelledSQL, destination, key)
 }
 
 func (p postgres) SetDue(ctx context.Context, db DB, destination, key string, due time.Time) (Changes, error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -59,9 +60,16 @@ func (c *caller) run(ctx context.Context, seed uint64, calls int) []string {
 		destination, key := oneOf(c, "mail", "mail", "mail", "mail.x"), c.key()
 		call := oneOf(c, c.changeTimers, c.changeTimers, c.changeSchedules, c.read) //nolint:gocritic // twice as often
 		results[i] = fmt.Sprintf("%s %q: %v", destination, key, call(ctx, destination, key))
+		results[i] = withoutIDs(results[i])
+		time.Sleep(time.Microsecond) // the virtual clock moves between two calls too
 	}
 	return results
 }
+
+var olderKeySuffix = regexp.MustCompile(`@[0-9a-f-]{36}`)
+
+// withoutIDs hides the random part of the keys that undelayed messages get from newer timers.
+func withoutIDs(text string) string { return olderKeySuffix.ReplaceAllString(text, "@id") }
 
 func oneOf[T any](c *caller, values ...T) T { return values[c.IntN(len(values))] }
 
@@ -83,6 +91,9 @@ func (c *caller) timer(destination, key string) timer.Timer {
 	t := timer.Timer{Destination: destination, Key: key, Delay: c.hours(), IfAbsent: c.IntN(3) == 0, Body: []byte("body")}
 	if c.IntN(2) == 0 {
 		t.Delay, t.At = 0, c.start.Add(t.Delay)
+	}
+	if c.IntN(3) == 0 {
+		t.Deadline = c.start.Add(c.hours())
 	}
 	return t
 }
@@ -175,7 +186,7 @@ func (c *caller) read(ctx context.Context, destination, key string) []any {
 		var keys, rest []string
 		for _, e := range entries {
 			keys = append(keys, e.Key)
-			rest = append(rest, fmt.Sprint(c.ids[e.MessageID], c.due(e.Due), e.Attempts, e.Error != "", e.Unsendable))
+			rest = append(rest, fmt.Sprint(c.ids[e.MessageID], c.due(e.Due), e.Deadline, e.Attempts, e.Error != "", e.Unsendable))
 		}
 		slices.Sort(rest) // timers with the same key have no order
 		return []any{call, options, entries == nil, keys, rest, err}
@@ -212,7 +223,7 @@ func (c *caller) readDue(ctx context.Context, filter timer.Filter) []any {
 			return []any{"Due", listed, entries == nil, err, counts, countErr, forecast, forecastErr}
 		}
 		for _, e := range entries {
-			listed, options.After = append(listed, fmt.Sprint(e.Destination, e.Key, c.due(e.Due), e.Unsendable, string(e.Body), e.Size, e.Headers)), e
+			listed, options.After = append(listed, fmt.Sprint(e.Destination, withoutIDs(e.Key), c.due(e.Due), e.Deadline, e.Unsendable, string(e.Body), e.Size, e.Headers)), e
 		}
 	}
 }

@@ -44,6 +44,8 @@ type player struct {
 type played struct {
 	id  string
 	due time.Time
+
+	isUndelayed bool
 }
 
 func (p *player) play(m move) error {
@@ -54,12 +56,15 @@ func (p *player) play(m move) error {
 		if err != nil {
 			return err
 		}
-		if scheduled.Replaced {
+		switch {
+		case p.timer != nil && p.timer.isUndelayed:
+			err = p.kept(scheduled)
+		case scheduled.Replaced:
 			err = p.withdrawn()
-		} else {
+		default:
 			err = p.gone()
 		}
-		p.timer = &played{scheduled.MessageID, scheduled.Due}
+		p.timer = &played{id: scheduled.MessageID, due: scheduled.Due, isUndelayed: m.Delay == 0}
 		return err
 	case "cancel":
 		verdict, err := p.timers.Cancel(p.Context(), p.pool, "mail", p.key)
@@ -106,13 +111,32 @@ func (p *player) look() error {
 		return err
 	}
 	for _, entry := range entries {
-		if entry.Attempts > 0 {
+		if entry.Attempts > 0 || p.fates[entry.MessageID] == delivered {
 			continue
 		}
 		if p.timer == nil || entry.MessageID != p.timer.id {
 			return fmt.Errorf("%s: %+v is listed, and was never scheduled or is cancelled", p.key, entry)
 		}
 		return nil
+	}
+	return p.gone()
+}
+
+// kept records that a newer timer has taken the key of an undelayed message. If that message was
+// moved into the future, kept cancels it by the key that it has now.
+func (p *player) kept(newer timer.Scheduled) error {
+	if newer.Replaced {
+		return fmt.Errorf("%s: the undelayed message %s was replaced", p.key, p.timer.id)
+	}
+	if time.Now().After(p.timer.due) {
+		return p.gone()
+	}
+	verdict, err := p.timers.Cancel(p.Context(), p.pool, "mail", p.key+"@"+p.timer.id)
+	switch {
+	case err != nil:
+		return err
+	case verdict == timer.Cancelled:
+		return p.withdrawn()
 	}
 	return p.gone()
 }

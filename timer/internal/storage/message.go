@@ -12,8 +12,8 @@ import (
 )
 
 // HeaderDeadline is the stored header that has Timer.Deadline, in RFC 3339. Unlike a column, a
-// header needs no migration, and every relay copies it to the outbox table. No publisher sends it,
-// because its name is reserved.
+// header needs no migration, and every relay copies it to the outbox table. No publisher sends this
+// text, because the header's name is reserved.
 const HeaderDeadline = "ladder-deadline"
 
 // WithDeadline returns the headers to store for a timer, and leaves the given ones unchanged.
