@@ -56,11 +56,67 @@ func TestSpansContinueBetweenRelaysOfBothVersions(t *testing.T) {
 	}
 
 	repeat("@every 2s", "old")
-	s.relay(t)
+	require.NoError(t, timers.Migrate(testwait.Context(t), pool))
+	s.relay(t, timer.RelayConfig{})
 	repeat("@every 1s", "both")
 	requireTimersArrive(t, old)
 	old.stop()
 	repeat("@every 2s", "new")
+}
+
+// TestLastReleaseSendsNewTimers stores timers beside an event of the last release, before and after
+// the migration. Only that release runs a relay.
+func TestLastReleaseSendsNewTimers(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.succeed(t, lastRelease(t).program(t, "syncing"))
+	timers, pool := s.timers(t)
+	store := func(body string) {
+		event := timer.Timer{Destination: "mail", Key: "order-17", Deadline: time.Now().Add(time.Hour), Body: []byte(body)}
+		_, err := timers.Schedule(t.Context(), pool, event)
+		require.NoError(t, err)
+	}
+	store("packed")
+	require.NoError(t, timers.Migrate(testwait.Context(t), pool))
+	store("shipped")
+
+	old := s.start(t, lastRelease(t).program(t, "timing"))
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		for _, body := range []string{"paid", "packed", "shipped"} {
+			assert.True(c, slices.ContainsFunc(old.lines(), func(line string) bool { return strings.HasSuffix(line, " "+body) }), body)
+		}
+	}, testwait.Limit, 100*time.Millisecond)
+}
+
+// TestJobReturnsAfterTheLastReleaseHasDeletedIt restarts a replica of the last release, whose
+// SyncSchedules ends the job that its list lacks.
+func TestJobReturnsAfterTheLastReleaseHasDeletedIt(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	program := lastRelease(t).program(t, "syncing")
+	s.succeed(t, program)
+	timers, pool := s.timers(t)
+	billing := timer.Recurring{Destination: "bill", Key: "job:billing", Cron: "@yearly"}
+	_, err := timers.Repeat(t.Context(), pool, billing)
+	require.NoError(t, err)
+	_, err = timers.PauseRepeat(t.Context(), pool, billing.Destination, billing.Key)
+	require.NoError(t, err)
+	require.NoError(t, timers.Migrate(testwait.Context(t), pool))
+	awaitPausedJob := func() {
+		require.EventuallyWithT(t, func(c *assert.CollectT) {
+			stored, err := timers.Schedules(t.Context(), pool, billing.Destination, timer.ListOptions{})
+			require.NoError(c, err)
+			require.Len(c, stored, 1)
+			assert.True(c, stored[0].Job)
+			assert.True(c, stored[0].Paused)
+		}, testwait.Limit, 100*time.Millisecond)
+	}
+
+	digest := timer.Recurring{Destination: "digest", Key: "job:digest", Cron: "@yearly"}
+	s.relay(t, timer.RelayConfig{JobPrefix: "job:", Jobs: []timer.Recurring{digest, billing}})
+	awaitPausedJob()
+	require.Contains(t, s.succeed(t, program), "changed [], ended [{bill job:billing}]")
+	awaitPausedJob()
 }
 
 // requireTimersArrive waits until testdata/timing has received each timer that it has scheduled.
@@ -92,14 +148,14 @@ func (s site) timers(t *testing.T) (*timer.Timers, *pgxpool.Pool) {
 }
 
 // relay runs a relay of the working tree.
-func (s site) relay(t *testing.T) {
+func (s site) relay(t *testing.T, config timer.RelayConfig) {
 	t.Helper()
 	timers, pool := s.timers(t)
 	l, err := ladder.New(ladder.Config{Levels: 4})
 	require.NoError(t, err)
 	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{s.url}}})
 	require.NoError(t, err)
-	relay, err := timers.NewRelay(pool, publisher, timer.RelayConfig{})
+	relay, err := timers.NewRelay(pool, publisher, config)
 	require.NoError(t, err)
 	done := make(chan error)
 	go func() { done <- relay.Run(t.Context()) }()
