@@ -38,16 +38,13 @@ func digest(_ context.Context, d *ladder.Delivery) error {
 
 // docs: begin
 
-// declare stores the program's own schedules, and ends those that were deleted from this list.
-func declare(ctx context.Context, timers *timer.Timers, db timer.DB) error {
-	synced, err := timers.SyncSchedules(ctx, db, "job:", []timer.Recurring{
+// relayConfig has the program's own schedules.
+var relayConfig = timer.RelayConfig{
+	JobPrefix: "job:",
+	Jobs: []timer.Recurring{
 		{Destination: "digest", Key: "job:staff", Cron: "@daily", Body: []byte("the staff")},
 		{Destination: "digest", Key: "job:board", Cron: "@monthly", Body: []byte("the board")},
-	})
-	for _, ended := range synced.Ended {
-		log.Printf("ended the schedule %s of %s", ended.Key, ended.Destination)
-	}
-	return err
+	},
 }
 
 // docs: end
@@ -75,9 +72,6 @@ func run(ctx context.Context, rabbitURL, databaseURL string) error {
 	if err := errors.Join(timers.Migrate(ctx, pool), books.create(ctx)); err != nil {
 		return err
 	}
-	if err := declare(ctx, timers, pool); err != nil {
-		return err
-	}
 	if err := startBilling(ctx, timers, pool); err != nil {
 		return err
 	}
@@ -93,7 +87,7 @@ func run(ctx context.Context, rabbitURL, databaseURL string) error {
 	if err := errors.Join(consumerErr, billerErr, publisherErr); err != nil {
 		return err
 	}
-	relay, err := timers.NewRelay(pool, publisher, timer.RelayConfig{})
+	relay, err := timers.NewRelay(pool, publisher, relayConfig)
 	if err != nil {
 		return err
 	}

@@ -40,8 +40,15 @@ func TestRun(t *testing.T) { //nolint:paralleltest // it redirects the log
 	require.NoError(t, <-ended)
 }
 
-func TestDeletedJobEnds(t *testing.T) { //nolint:paralleltest // it redirects the log
-	logged := brokertest.Logged(t)
+// storeJobs does what a relay with relayConfig would do.
+func storeJobs(t *testing.T, timers *timer.Timers) {
+	t.Helper()
+	_, err := timers.SyncSchedules(t.Context(), nil, relayConfig.JobPrefix, relayConfig.Jobs)
+	require.NoError(t, err)
+}
+
+func TestDeletedJobEnds(t *testing.T) {
+	t.Parallel()
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(t, err)
 	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) { //nolint:thelper // it is the test
@@ -54,11 +61,10 @@ func TestDeletedJobEnds(t *testing.T) { //nolint:paralleltest // it redirects th
 		_, err := timers.Repeat(t.Context(), nil, timer.Recurring{Destination: "report", Key: "job:report", Cron: "@hourly"})
 		require.NoError(t, err)
 		require.NoError(t, subscribe(t.Context(), timers, nil, "customer-42"))
-		require.NoError(t, declare(t.Context(), timers, nil))
+		storeJobs(t, timers)
 		b.Advance(60 * time.Hour) // from Saturday to Monday
 		require.Equal(t, []any{"job:staff", "job:staff", "customer-42"}, runs)
 	})
-	logged.WaitFor(t, "ended the schedule job:report of report")
 }
 
 func TestTheListLeavesBillingAlone(t *testing.T) {
@@ -73,7 +79,7 @@ func TestTheListLeavesBillingAlone(t *testing.T) {
 			return nil
 		})
 		require.NoError(t, startBilling(t.Context(), timers, nil))
-		require.NoError(t, declare(t.Context(), timers, nil))
+		storeJobs(t, timers)
 		b.Advance(time.Until(time.Date(2000, time.February, 1, 12, 0, 0, 0, time.UTC)))
 		require.Equal(t, map[any]int{"job:staff": 31, "job:board": 1, "monthly": 1}, runs)
 	})

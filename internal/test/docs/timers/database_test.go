@@ -21,7 +21,7 @@ import (
 
 // The tests in this file take their statements and commands from the documents.
 
-var tables = []string{"timers", "outbox", "recurring", "handled"}
+var tables = []string{"timers", "outbox", "recurring", "recurring_jobs", "handled"}
 
 // recipe returns the indented blocks under a heading of the reference.
 func recipe(t *testing.T, heading string) []string {
