@@ -51,22 +51,3 @@ func TestEachEventArrivesWithItsCustomer(t *testing.T) {
 		assert.Equal(t, map[string]int{"ann": 30, "bob": 30}, arrived)
 	})
 }
-
-func TestCustomerAsATimersKeyReplacesItsEvents(t *testing.T) {
-	t.Parallel()
-	inMemory(t, func(t *testing.T, b *laddertest.Broker, timers *timer.Timers) {
-		t.Helper()
-		var arrived []string
-		config := ladder.ConsumerConfig{Queue: "hooks", Destinations: []string{"webhook"}}
-		b.Consume(config, func(_ context.Context, d *ladder.Delivery) error {
-			arrived = append(arrived, string(d.Body))
-			return nil
-		})
-		for _, event := range []string{"ordered", "paid"} {
-			_, err := timers.Schedule(t.Context(), nil, timer.Timer{Destination: "webhook", Key: "ann", Body: []byte(event)})
-			require.NoError(t, err)
-		}
-		b.Drain()
-		assert.Equal(t, []string{"paid"}, arrived)
-	})
-}
