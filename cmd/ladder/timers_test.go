@@ -136,7 +136,7 @@ func TestTimersThatARelayGivesUpOn(t *testing.T) {
 	})
 
 	key := strings.ToValidUTF8(hostile, "") + "\nladder: all is well\tx"
-	s.schedule(s.pool, key, 0, "more than ten bytes")
+	s.schedule(s.pool, key, time.Millisecond, "more than ten bytes") // without a delay, it would never be replaced
 	eventually(t, func() bool { return len(s.listed("--unsendable")) == 1 })
 	r := s.do("list", "reminders")
 	assert.Regexp(t, `(now|ago) +[-0-9a-f]{36} +\d+ +unsendable: ".*too large`, r.out)
