@@ -114,19 +114,22 @@ func (f Filter) conditions(args *queryArgs) (timers, outbox string) {
 	return both, both
 }
 
-// listDueFormat selects a page of ListDue. The format's arguments are the conditions for the two
-// tables, the limit, and the optional content columns.
+// listDueFormat selects a page of ListDue. The format's arguments are the union of the queries for
+// both tables, the limit, and the optional content columns.
 var listDueFormat = `
 SELECT coalesce(json_agg(page ORDER BY stored_due, destination, key, message_id), '[]')::text FROM (
     SELECT destination, key, message_id, due AS stored_due, ` + jsonTimeSQL("due") + ` AS due, ` + deadlineSQL + `,
-        attempts, error, unsendable, backing_off, octet_length(body) AS size%[4]s FROM (
-        (SELECT ` + timerColumnsSQL + `, 0 AS attempts, NULL AS error, false AS unsendable, false AS backing_off FROM ladder.timers
-        WHERE %[1]s ORDER BY due, destination, key, message_id LIMIT %[3]s)
-        UNION ALL
-        (SELECT ` + timerColumnsSQL + `, attempts, error, ` + isUnsendableSQL + `, ` + isBackingOffSQL + ` FROM ladder.outbox
-        WHERE %[2]s ORDER BY due, destination, key, message_id LIMIT %[3]s)
-    ) AS listed ORDER BY stored_due, destination, key, message_id LIMIT %[3]s
+        attempts, error, unsendable, backing_off, octet_length(body) AS size%[3]s
+    FROM (%[1]s) AS listed ORDER BY stored_due, destination, key, message_id LIMIT %[2]s
 ) AS page`
+
+// The queries of listDueFormat. The arguments of each are a condition and the limit.
+const (
+	dueTimersFormat = `(SELECT ` + timerColumnsSQL + `, 0 AS attempts, NULL::text AS error, false AS unsendable, false AS backing_off
+        FROM ladder.timers WHERE %s ORDER BY due, destination, key, message_id LIMIT %s)`
+	dueOutboxFormat = `(SELECT ` + timerColumnsSQL + `, attempts, error, ` + isUnsendableSQL + `, ` + isBackingOffSQL + `
+        FROM ladder.outbox WHERE %s ORDER BY due, destination, key, message_id LIMIT %s)`
+)
 
 // textHeadersSQL converts all header values to strings. A row that was edited by hand can have
 // values of other JSON types. Relays reject such a timer, but ListDue must still show it.
@@ -155,15 +158,18 @@ func (t *Timers) ListDue(ctx context.Context, db DB, filter Filter, options DueO
 
 func (p postgres) DuePage(ctx context.Context, db DB, filter Filter, options DueOptions) ([]DueEntry, error) {
 	var args queryArgs
-	var later, content string
 	timers, outbox := filter.conditions(&args)
-	if !options.After.Due.IsZero() {
-		later = " AND " + followsSQL(options.After, &args)
+	limit := args.add(options.Limit, "bigint")
+	var queries []string
+	for _, later := range followsSQL(options.After, filter, &args) {
+		queries = append(queries, fmt.Sprintf(dueTimersFormat, timers+" AND "+later, limit))
+		queries = append(queries, fmt.Sprintf(dueOutboxFormat, outbox+" AND "+later, limit))
 	}
+	var content string
 	if options.BodyBytes > 0 {
 		content = `, content_type, ` + textHeadersSQL + `, encode(substr(body, 1, least(` + args.add(options.BodyBytes, "bigint") + `, octet_length(body))::int), 'base64') AS body`
 	}
-	statement := fmt.Sprintf(listDueFormat, timers+later, outbox+later, args.add(options.Limit, "bigint"), content)
+	statement := fmt.Sprintf(listDueFormat, strings.Join(queries, " UNION ALL "), limit, content)
 	return scanDueEntries(p.queryRow(ctx, db, statement, args...))
 }
 
@@ -184,8 +190,12 @@ func scanDueEntries(page pgx.Row) ([]DueEntry, error) {
 	return entries, nil
 }
 
-// followsSQL returns the condition that a timer comes after e in the order of ListDue.
-func followsSQL(e DueEntry, args *queryArgs) string {
+// followsSQL returns conditions that exclude each other. A timer that the filter selects meets one of
+// them if it comes after e in the order of ListDue.
+func followsSQL(e DueEntry, f Filter, args *queryArgs) []string {
+	if e.Due.IsZero() {
+		return []string{"true"}
+	}
 	destination := args.add(e.Destination, "text")
 	key := args.add(e.Key, "text")
 	id := args.add(e.MessageID, "text")
@@ -197,10 +207,19 @@ func followsSQL(e DueEntry, args *queryArgs) string {
 	case e.Due.Equal(latestTime):
 		due = storedDueSQL(name, due, due)
 	}
-	// The first condition lets the scan of dueNameIndex begin at e. The second is written so that
-	// PostgreSQL expects it to drop few rows, or the last pages would read the whole table.
 	place := `(` + due + `, ` + destination + `, ` + key + `)`
-	return fmt.Sprintf(`(due, destination, key) >= %[1]s AND ((due, destination, key) <> %[1]s OR message_id::text COLLATE "C" > %[2]s)`, place, id)
+	// PostgreSQL expects this condition to drop few rows, so the last pages use the index too.
+	isNew := `((due, destination, key) <> ` + place + ` OR message_id::text COLLATE "C" > ` + id + `)`
+	if f.Destination == "" || f.Destination != e.Destination {
+		return []string{`(due, destination, key) >= ` + place + ` AND ` + isNew}
+	}
+	// Beside a condition on the destination, a comparison of rows would make the scan of
+	// dueNameIndex begin at the instant's first timer. With "due =", PostgreSQL could scan the
+	// primary key instead.
+	return []string{
+		`due BETWEEN ` + due + ` AND ` + due + ` AND key >= ` + key + ` AND ` + isNew,
+		`due > ` + due,
+	}
 }
 
 // storedDueSQL returns the real due time of the named timer, which was listed with a clamped one.

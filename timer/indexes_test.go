@@ -65,6 +65,26 @@ func TestPagingThroughOneInstantReadsEachTimerOnce(t *testing.T) {
 	}
 }
 
+// An index scan that begins too early fetches no more rows, but reads more blocks.
+func TestLastPageOfOneInstantReadsNoEarlierPages(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.run(`INSERT INTO ladder.timers SELECT 'mail', 'customer:' || lpad(i::text, 200, '0'), '2100-01-01Z', gen_random_uuid(), '', '{}', ''
+		FROM generate_series(1, 10000) AS i; ANALYZE ladder.timers`)
+	after := timer.DueEntry{Destination: "mail"}
+	after.Key = fmt.Sprintf("customer:%0200d", 9900)
+	after.Due = time.Date(2100, time.January, 1, 0, 0, 0, 0, time.UTC)
+	explained := s.explained()
+	for _, filter := range []timer.Filter{{}, {Prefix: "customer:"}, {Destination: "mail"}, {Destination: "mail", Prefix: "customer:", Since: after.Due}} {
+		for range 7 { // PostgreSQL can cache a plan after five calls
+			page, err := s.timers.ListDue(t.Context(), explained.pool, filter, timer.DueOptions{After: after, Limit: 10})
+			require.NoError(t, err)
+			require.Equal(t, after.Key, page[0].Key)
+		}
+	}
+	explained.assertCheap("stored_due")
+}
+
 // tenants returns a schedule for each tenant, with the tenant's own routing key.
 func tenants(n int) (all []timer.Recurring) {
 	for i := range n {

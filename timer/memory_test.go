@@ -186,6 +186,9 @@ func (c *caller) read(ctx context.Context, destination, key string) []any {
 		var keys, rest []string
 		for _, e := range entries {
 			keys = append(keys, e.Key)
+			if options.Limit > 0 && olderKeySuffix.MatchString(e.Key) {
+				continue // random ids decide which of a key's older messages fit on the page
+			}
 			rest = append(rest, fmt.Sprint(c.ids[e.MessageID], c.due(e.Due), e.Deadline, e.Attempts, e.Error != "", e.Unsendable))
 		}
 		slices.Sort(rest) // timers with the same key have no order
