@@ -162,8 +162,9 @@ func (p postgres) DuePage(ctx context.Context, db DB, filter Filter, options Due
 	limit := args.add(options.Limit, "bigint")
 	var queries []string
 	for _, later := range followsSQL(options.After, filter, &args) {
-		queries = append(queries, fmt.Sprintf(dueTimersFormat, timers+" AND "+later, limit))
-		queries = append(queries, fmt.Sprintf(dueOutboxFormat, outbox+" AND "+later, limit))
+		queries = append(queries,
+			fmt.Sprintf(dueTimersFormat, timers+" AND "+later, limit),
+			fmt.Sprintf(dueOutboxFormat, outbox+" AND "+later, limit))
 	}
 	var content string
 	if options.BodyBytes > 0 {

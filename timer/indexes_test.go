@@ -71,9 +71,11 @@ func TestLastPageOfOneInstantReadsNoEarlierPages(t *testing.T) {
 	s := newSite(t)
 	s.run(`INSERT INTO ladder.timers SELECT 'mail', 'customer:' || lpad(i::text, 200, '0'), '2100-01-01Z', gen_random_uuid(), '', '{}', ''
 		FROM generate_series(1, 10000) AS i; ANALYZE ladder.timers`)
-	after := timer.DueEntry{Destination: "mail"}
-	after.Key = fmt.Sprintf("customer:%0200d", 9900)
-	after.Due = time.Date(2100, time.January, 1, 0, 0, 0, 0, time.UTC)
+	after := timer.DueEntry{
+		Destination: "mail",
+		Key:         fmt.Sprintf("customer:%0200d", 9900),
+		Due:         time.Date(2100, time.January, 1, 0, 0, 0, 0, time.UTC),
+	}
 	explained := s.explained()
 	for _, filter := range []timer.Filter{{}, {Prefix: "customer:"}, {Destination: "mail"}, {Destination: "mail", Prefix: "customer:", Since: after.Due}} {
 		for range 7 { // PostgreSQL can cache a plan after five calls
@@ -128,7 +130,7 @@ func TestUpgradeLeavesTheIndexOfALargeTableToAnOperator(t *testing.T) {
 	writer := s.open(`LOCK ladder.timers IN ROW EXCLUSIVE MODE`)
 	require.NoError(t, s.timers.Migrate(testwait.Context(t), s.pool), "it neither waits for a writer nor blocks one")
 	require.NoError(t, writer.Rollback(t.Context()))
-	create := fmt.Sprintf(`CREATE INDEX CONCURRENTLY timers_due_name ON "%s".timers (due, destination, key);`, s.schema)
+	create := fmt.Sprintf(`CREATE INDEX CONCURRENTLY timers_due_name ON %q.timers (due, destination, key);`, s.schema)
 	require.Equal(t, []string{create}, s.missingIndexes())
 }
 

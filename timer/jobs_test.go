@@ -84,7 +84,7 @@ func TestJobsFollowTheSurvivingRelays(t *testing.T) {
 			s.keep(0, newer)
 			both := []string{"added @daily", "changed @daily", "removed @daily", "same @daily"}
 			require.Equal(t, both, s.storedJobs(), "a new job is stored at once")
-			s.keep(90*time.Second, older, older, newer, newer, newer)
+			s.keep(90*time.Second, slices.Repeat([]keeper{older, newer}, 3)...)
 			require.Equal(t, both, s.storedJobs())
 
 			s.keep(time.Minute, s.keeper(withJobs(survivors...)))

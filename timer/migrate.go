@@ -17,11 +17,11 @@ type schemaStep struct {
 
 // statements returns all the SQL of a step.
 func (s schemaStep) statements() string {
-	all := s.sql
+	all := []string{s.sql}
 	for _, x := range s.indexes {
-		all += x.buildSQL()
+		all = append(all, x.buildSQL())
 	}
-	return all
+	return strings.Join(all, "")
 }
 
 //go:embed schema.sql

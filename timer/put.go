@@ -129,8 +129,8 @@ func (p postgres) PutMany(ctx context.Context, db DB, records []storage.Record) 
 	if err != nil {
 		return nil, err
 	}
-	for i := range all {
-		all[i].Key = cmp.Or(records[i].Key, all[i].MessageID)
+	for i, r := range records {
+		all[i].Key = cmp.Or(r.Key, all[i].MessageID)
 		all[i].Due = all[i].Due.Local() //nolint:gosmopolitan // as pgx returns it to Schedule
 	}
 	creditFirstOfKey(records, all)
