@@ -27,6 +27,14 @@ type timersScheduleCommand struct {
 	ignoredYesFlag
 }
 
+// importCounts is the result of an import, as JSON.
+type importCounts struct {
+	Kept         int `json:"kept"`
+	Replaced     int `json:"replaced"`
+	Scheduled    int `json:"scheduled"`
+	PastDeadline int `json:"past_deadline,omitzero"`
+}
+
 func (timersScheduleCommand) Help() string {
 	return `Each line is a timer. It needs a key, and either "at" or "delay":
 
@@ -112,12 +120,13 @@ func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, std
 	if kept > 0 {
 		text += fmt.Sprintf(" Kept %s.", pluralize(kept, "existing timer"))
 	}
-	counts := map[string]int{"scheduled": scheduled, "replaced": replaced, "kept": kept}
 	if pastDeadline > 0 {
 		text += "\n" + describePastDeadline(pastDeadline)
-		counts["past_deadline"] = pastDeadline
 	}
-	outcome := timersOutcome{text: text, json: counts}
+	outcome := timersOutcome{
+		text: text,
+		json: importCounts{Kept: kept, Replaced: replaced, Scheduled: scheduled, PastDeadline: pastDeadline},
+	}
 	return outcome.print(flags, stdio)
 }
 
