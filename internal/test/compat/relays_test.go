@@ -102,21 +102,24 @@ func TestJobReturnsAfterTheLastReleaseHasDeletedIt(t *testing.T) {
 	_, err = timers.PauseRepeat(t.Context(), pool, billing.Destination, billing.Key)
 	require.NoError(t, err)
 	require.NoError(t, timers.Migrate(testwait.Context(t), pool))
-	awaitPausedJob := func() {
-		require.EventuallyWithT(t, func(c *assert.CollectT) {
-			stored, err := timers.Schedules(t.Context(), pool, billing.Destination, timer.ListOptions{})
-			require.NoError(c, err)
-			require.Len(c, stored, 1)
-			assert.True(c, stored[0].Job)
-			assert.True(c, stored[0].Paused)
-		}, testwait.Limit, 100*time.Millisecond)
-	}
 
 	digest := timer.Recurring{Destination: "digest", Key: "job:digest", Cron: "@yearly"}
 	s.relay(t, timer.RelayConfig{JobPrefix: "job:", Jobs: []timer.Recurring{digest, billing}})
-	awaitPausedJob()
+	awaitPausedJob(t, timers, pool, billing.Destination)
 	require.Contains(t, s.succeed(t, program), "changed [], ended [{bill job:billing}]")
-	awaitPausedJob()
+	awaitPausedJob(t, timers, pool, billing.Destination)
+}
+
+// awaitPausedJob waits until a destination has one schedule, which is a paused job.
+func awaitPausedJob(t *testing.T, timers *timer.Timers, db timer.DB, destination string) {
+	t.Helper()
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		stored, err := timers.Schedules(t.Context(), db, destination, timer.ListOptions{})
+		require.NoError(c, err)
+		require.Len(c, stored, 1)
+		assert.True(c, stored[0].Job)
+		assert.True(c, stored[0].Paused)
+	}, testwait.Limit, 100*time.Millisecond)
 }
 
 // requireTimersArrive waits until testdata/timing has received each timer that it has scheduled.
