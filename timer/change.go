@@ -53,8 +53,9 @@ SELECT count(*), 0 FROM moved`
 // Cancel deletes a timer. If db is a transaction, the deletion takes effect on commit. The verdict
 // is [Cancelled], [TooLate] or [Absent].
 //
-// If several outbox messages have the key, Cancel takes only the newest. [Timers.CancelAll] takes
-// them all.
+// If several outbox messages have the key, Cancel takes only the newest, and a second call does not
+// reach the older ones that still wait. [Timers.CancelAll] takes them all. To cancel one particular
+// message, pass its key followed by "@" and its MessageID.
 //
 // Cancel does not end a schedule from [Timers.Repeat]: the verdict is [Absent], and the runs go on.
 // Use [Timers.EndRepeat] for a schedule.
@@ -70,6 +71,9 @@ func (t *Timers) Cancel(ctx context.Context, db DB, destination, key string) (Ve
 		return "", err
 	}
 	changes, err := t.store.Delete(ctx, db, destination, key)
+	if timerKey, id, hasID := cutMessageID(key); hasID && err == nil && changes == (Changes{}) {
+		changes, err = t.store.DeleteMessage(ctx, db, destination, timerKey, id)
+	}
 	switch {
 	case err != nil:
 		return "", err
@@ -118,22 +122,60 @@ func checkSelection(destination, key string) error {
 }
 
 func (p postgres) Delete(ctx context.Context, db DB, destination, key string) (Changes, error) {
-	return p.execChange(ctx, db, cancelSQL, countUncancelledSQL, destination, key)
+	return p.changeByKey(ctx, db, cancelSQL, countUncancelledSQL, destination, key)
 }
 
 func (p postgres) SetDue(ctx context.Context, db DB, destination, key string, due time.Time) (Changes, error) {
-	return p.execChange(ctx, db, moveSQL, countOutboxSQL, destination, key, due)
+	return p.changeByKey(ctx, db, moveSQL, countOutboxSQL, destination, key, due)
 }
 
-// execChange runs a statement that selects the two counts of [Changes]. Then execChange counts the
-// timers that are being sent, with the query countOutbox, and adds them to TooLate.
-func (p postgres) execChange(ctx context.Context, db DB, statement, countOutbox, destination, key string, more ...any) (Changes, error) {
-	var c Changes
+// changeByKey runs a statement that selects the two counts of [Changes], and then counts the timers
+// that are being sent, as addTooLate does.
+//
+// The statement can wait for a transaction that renames an undelayed message and stores a newer
+// timer. It then finds neither of them, so it is repeated if a timer with the key is waiting. The
+// limit is for a key that is taken again and again.
+func (p postgres) changeByKey(ctx context.Context, db DB, statement, countOutbox, destination, key string, more ...any) (c Changes, err error) {
+	const maxTries = 5
 	args := append([]any{destination, key}, more...)
+	check := onPrimarySQL + `SELECT (` + countOutbox + `), $3::bool AND EXISTS (SELECT FROM ladder.timers WHERE destination = $1 AND key = $2)`
+	for range maxTries {
+		if err := p.queryRow(ctx, db, statement, args...).Scan(&c.Changed, &c.TooLate); err != nil {
+			return Changes{}, err
+		}
+		foundNone := c == Changes{}
+		var inOutbox int
+		var wasMissed bool
+		err = p.queryRow(ctx, db, check, destination, key, foundNone).Scan(&inOutbox, &wasMissed)
+		c.TooLate += inOutbox
+		if err != nil || !wasMissed {
+			break
+		}
+	}
+	return c, err
+}
+
+// Statements for the message with the key $2 and the id $3.
+const (
+	isMessageSQL     = `destination = $1 AND key = $2 AND message_id::text = $3`
+	cancelMessageSQL = `
+WITH gone AS (DELETE FROM ladder.timers WHERE ` + isMessageSQL + ` RETURNING true),
+dropped AS (DELETE FROM ladder.outbox WHERE ` + isMessageSQL + ` AND ` + isDeletableSQL + ` RETURNING attempts)` + countCancelledSQL
+	countMessageSQL = `SELECT count(*) FROM ladder.outbox WHERE ` + isMessageSQL
+)
+
+func (p postgres) DeleteMessage(ctx context.Context, db DB, destination, key, id string) (Changes, error) {
+	return p.execCancel(ctx, db, cancelMessageSQL, countMessageSQL, destination, key, id)
+}
+
+// execCancel runs a statement that selects the two counts of [Changes]. Then execCancel counts the
+// timers that are being sent, with the query countOutbox, and adds them to TooLate.
+func (p postgres) execCancel(ctx context.Context, db DB, statement, countOutbox string, args ...any) (Changes, error) {
+	var c Changes
 	if err := p.queryRow(ctx, db, statement, args...).Scan(&c.Changed, &c.TooLate); err != nil {
 		return Changes{}, err
 	}
-	return p.addTooLate(ctx, db, c, countOutbox, destination, key)
+	return p.addTooLate(ctx, db, c, countOutbox, args...)
 }
 
 // onPrimarySQL keeps Pgpool-II from sending a query to a standby. It must begin the statement.
@@ -142,9 +184,9 @@ const onPrimarySQL = `/*NO LOAD BALANCE*/ `
 // addTooLate counts the timers in the outbox table, where relays keep them while sending, and adds
 // them to c.TooLate. The count needs its own statement, because only a new snapshot shows a timer
 // that a relay has just claimed. A standby may not have that timer in its outbox table yet.
-func (p postgres) addTooLate(ctx context.Context, db DB, c Changes, statement, destination, key string) (Changes, error) {
+func (p postgres) addTooLate(ctx context.Context, db DB, c Changes, statement string, args ...any) (Changes, error) {
 	var inOutbox int
-	err := p.queryRow(ctx, db, onPrimarySQL+statement, destination, key).Scan(&inOutbox)
+	err := p.queryRow(ctx, db, onPrimarySQL+statement, args...).Scan(&inOutbox)
 	c.TooLate += inOutbox
 	return c, err
 }
@@ -221,7 +263,7 @@ func (t *Timers) CancelAll(ctx context.Context, db DB, destination, prefix strin
 }
 
 func (p postgres) DeletePrefix(ctx context.Context, db DB, destination, prefix string) (Changes, error) {
-	return p.execChange(ctx, db, cancelAllSQL, countOutboxPrefixSQL, destination, prefix)
+	return p.execCancel(ctx, db, cancelAllSQL, countOutboxPrefixSQL, destination, prefix)
 }
 
 // MoveAll shifts the due time of all timers whose keys begin with prefix. A negative duration moves

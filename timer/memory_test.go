@@ -51,10 +51,13 @@ type caller struct {
 	start  time.Time
 	refuse func()
 	ids    map[string]int // numbers the MessageIDs
+
+	lastIDs map[string]string // of the first timer of the last batch with each key
 }
 
 func (c *caller) run(ctx context.Context, seed uint64, calls int) []string {
 	c.Rand, c.ids = rand.New(rand.NewPCG(seed, 0)), map[string]int{}
+	c.lastIDs = map[string]string{}
 	results := make([]string, calls)
 	for i := range results {
 		destination, key := oneOf(c, "mail", "mail", "mail", "mail.x"), c.key()
@@ -116,8 +119,14 @@ func (c *caller) changeTimers(ctx context.Context, destination, key string) []an
 		return []any{call, c.scheduled(s), err}
 	case "ScheduleMany":
 		all, err := c.timers.ScheduleMany(ctx, c.db, []timer.Timer{c.timer(destination, key), c.timer(destination, c.key()), c.timer("mail", c.key())})
+		if err == nil {
+			c.lastIDs[key] = all[0].MessageID
+		}
 		return []any{call, c.scheduled(all...), err}
 	case "Cancel":
+		if id := c.lastIDs[key]; id != "" && c.IntN(3) == 0 {
+			key += "@" + id
+		}
 		verdict, err := c.timers.Cancel(ctx, c.db, destination, key)
 		return []any{call, verdict, err}
 	case "Move":

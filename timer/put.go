@@ -9,7 +9,8 @@ import (
 
 // This file has the statements of Schedule and ScheduleMany.
 
-// scheduleSQL stores one timer. "added" inserts the timer if "stored" has only made its key free.
+// scheduleSQL stores one timer. If "stored" has renamed an older message instead of replacing it,
+// "added" inserts the timer.
 var scheduleSQL = `
 WITH grouped AS MATERIALIZED (` + reservePlacesSQL(`$8::bool::int`) + `
 ), given AS MATERIALIZED (
@@ -53,8 +54,8 @@ func (p postgres) Put(ctx context.Context, db DB, r storage.Record) (Scheduled, 
 //   - "stored" upserts the timers. With IfAbsent, a waiting timer is rewritten with its old values.
 //     DO NOTHING would neither return these values nor lock the row, so a relay could send the
 //     timer before the caller commits.
-//   - "added" inserts the timers whose keys "stored" has only made free. With IS TRUE, PostgreSQL
-//     looks them up in a hash table.
+//   - "added" inserts the timers for which "stored" has renamed an older message instead. With
+//     IS TRUE, PostgreSQL looks them up in a hash table.
 //   - "locked" and "dropped" delete the unsendable timers that were replaced. The sort in "locked"
 //     makes both CTEs wait until "stored" has finished.
 //

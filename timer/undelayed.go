@@ -41,11 +41,11 @@ func mayPrecede(earlier storage.Record, later Timer) bool {
 	return earlier.IsUndelayed && !earlier.IfAbsent && !later.IfAbsent
 }
 
-// olderKeyBytes is how much longer than its timer key the key of an older message is.
-var olderKeyBytes = len(storage.OlderKey("", "00000000-0000-0000-0000-000000000000"))
+// messageIDBytes is the length of a UUID as text.
+const messageIDBytes = 36
 
-// isOlderKey reports whether a key that is too long for a new timer can be that of an older message.
-func isOlderKey(key string) bool {
-	keyBytes := len(key) - olderKeyBytes
-	return keyBytes > 0 && keyBytes <= maxKeyBytes && key[keyBytes] == '@'
+// cutMessageID splits a key that has the form of storage.OlderKey.
+func cutMessageID(key string) (timerKey, id string, ok bool) {
+	timerKey, id, ok = strings.CutLast(key, "@")
+	return timerKey, id, ok && len(id) == messageIDBytes
 }

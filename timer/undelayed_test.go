@@ -160,6 +160,51 @@ func TestCancelTakesOnlyTheNewestUnsendableMessage(t *testing.T) {
 	}
 }
 
+func TestKeyWithAMessageIDCancelsThatMessage(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	var names []string
+	for _, body := range []string{"a", "b", "c"} {
+		names = append(names, "order:1@"+s.schedule(event("order:1", body)).MessageID)
+		s.claim(1)
+	}
+	s.run(`UPDATE ladder.outbox SET retry_at = '-infinity' WHERE body <> 'c'`)
+	waiting := s.schedule(event("order:1", "d"))
+
+	require.Equal(t, timer.Cancelled, s.cancel("mail", names[0]))
+	require.Equal(t, timer.Absent, s.cancel("mail", names[0]))
+	require.Equal(t, timer.TooLate, s.cancel("mail", names[2]))
+	require.Equal(t, timer.Absent, s.cancel("mail", "order:2@"+waiting.MessageID))
+	require.Equal(t, "b c d", s.bodies())
+	require.Equal(t, timer.Cancelled, s.cancel("mail", "order:1@"+waiting.MessageID))
+	require.Equal(t, "b c", s.bodies())
+}
+
+func TestChangeThatWaitsForANewerTimerTakesThatTimer(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	for want, change := range map[timer.Verdict]func(key string) (timer.Verdict, error){
+		timer.Cancelled: func(key string) (timer.Verdict, error) { return s.timers.Cancel(t.Context(), s.pool, "mail", key) },
+		timer.Moved: func(key string) (timer.Verdict, error) {
+			return s.timers.Move(t.Context(), s.pool, "mail", key, time.Now())
+		},
+	} {
+		key := string(want)
+		s.schedule(event(key, "event"))
+		tx := s.openTx()
+		_, err := s.timers.Schedule(t.Context(), tx, timer.Timer{Destination: "mail", Key: key, Delay: time.Hour})
+		require.NoError(t, err)
+		var verdict timer.Verdict
+		finish := s.blockedBy(tx, func() (err error) {
+			verdict, err = change(key)
+			return err
+		})
+		finish()
+		require.Equal(t, want, verdict)
+	}
+	require.Equal(t, 2, s.count(`timers WHERE body = 'event'`))
+}
+
 func TestOlderMessageWithTheLongestKeyCanBeListedAndCancelled(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

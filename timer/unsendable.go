@@ -45,7 +45,8 @@ SELECT count(*) FROM resent`
 // unsendable or their next attempt is over 30 seconds away, and returns their number. The prefix
 // may be empty. The messages keep their MessageId.
 //
-// To correct an unsendable message, cancel it and schedule it again instead.
+// To correct an unsendable timer, schedule it again with the same key instead. An outbox message is
+// not replaced, so also cancel it by its MessageID, as [Timers.Cancel] describes.
 func (t *Timers) Resend(ctx context.Context, db DB, destination, prefix string) (int, error) {
 	if err := errors.Join(checkDestination(destination), checkKey(prefix)); err != nil {
 		return 0, err
