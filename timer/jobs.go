@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -28,8 +27,9 @@ const (
 	missesToChange = 5
 	// missesToEnd is the count at which a relay ends a schedule that its list lacks.
 	missesToEnd = 8
-	// endedJobMemory is how long an ended job can return with its pause.
-	endedJobMemory = 7 * 24 * time.Hour
+	// deletedJobMemory is how long a deleted job can return with its pause and its missed runs. That
+	// covers a replica that keeps crashing. A job that was removed for longer owes no runs.
+	deletedJobMemory = time.Hour
 	// maxJobs is low, because each check sends the whole list to the database.
 	maxJobs = 1000
 )
@@ -64,61 +64,59 @@ func (t *Timers) newJobList(config RelayConfig) (*jobList, error) {
 // A jobState compares one schedule in the database with a relay's list.
 type jobState struct {
 	ScheduleName
-	Place     *int `json:"place"` // the job's index in the list, or nil if the list lacks it
-	IsStored  bool `json:"is_stored"`
-	IsEqual   bool `json:"is_equal"`  // the schedule is stored as the list has it
-	IsCopied  bool `json:"is_copied"` // the table recurring_jobs has the schedule's current state
-	Misses    int  `json:"misses"`
-	IsExpired bool `json:"is_expired"` // the last miss is older than endedJobMemory
+	Place        *int `json:"place"` // the job's index in the list, or nil if the list lacks it
+	IsStored     bool `json:"is_stored"`
+	IsEqual      bool `json:"is_equal"`   // the schedule is stored as the list has it
+	IsCounted    bool `json:"is_counted"` // the table recurring_jobs has a row for it
+	Misses       int  `json:"misses"`
+	IsRemembered bool `json:"is_remembered"` // the schedule was deleted within deletedJobMemory
 }
 
 // A jobPlan says what a relay does after a check.
 type jobPlan struct {
 	confirm, miss []ScheduleName
-	store         []storage.Recurring
-	add           []ScheduleName // the schedules of store that are missing
+	add, change   []storage.Recurring
 	end, forget   []ScheduleName
 }
 
 func (l *jobList) plan(states []jobState) (p jobPlan) {
 	for _, s := range states {
 		if s.Place == nil {
-			p.addUnlisted(s)
+			p.planUnlisted(s)
 		} else {
-			p.addListed(s, l.schedules[*s.Place])
+			p.planListed(s, l.schedules[*s.Place])
 		}
 	}
 	return p
 }
 
-func (p *jobPlan) addListed(s jobState, job storage.Recurring) {
+func (p *jobPlan) planListed(s jobState, job storage.Recurring) {
 	switch {
 	case !s.IsStored:
-		p.store = append(p.store, job)
-		p.add = append(p.add, s.ScheduleName)
+		p.add = append(p.add, job)
 	case s.IsEqual:
-		if s.Misses > 0 || !s.IsCopied {
+		if s.Misses > 0 || !s.IsCounted {
 			p.confirm = append(p.confirm, s.ScheduleName)
 		}
 	case s.Misses >= missesToChange:
-		p.store = append(p.store, job)
+		p.change = append(p.change, job)
 	default:
 		p.miss = append(p.miss, s.ScheduleName)
 	}
 }
 
-func (p *jobPlan) addUnlisted(s jobState) {
+func (p *jobPlan) planUnlisted(s jobState) {
 	switch {
-	case s.Misses < missesToEnd:
-		p.miss = append(p.miss, s.ScheduleName)
-	case s.IsStored:
+	case !s.IsStored:
+		if !s.IsRemembered {
+			p.forget = append(p.forget, s.ScheduleName)
+		}
+	case s.Misses >= missesToEnd:
 		p.end = append(p.end, s.ScheduleName)
-	case s.IsExpired:
-		p.forget = append(p.forget, s.ScheduleName)
+	default:
+		p.miss = append(p.miss, s.ScheduleName)
 	}
 }
-
-func (p *jobPlan) needsLock() bool { return len(p.store)+len(p.end)+len(p.forget) > 0 }
 
 func namesOf(schedules []storage.Recurring) []ScheduleName {
 	names := make([]ScheduleName, len(schedules))
@@ -150,19 +148,35 @@ func (r *Relay) keepJobs(ctx context.Context) (time.Duration, error) {
 		return jobsInterval, err
 	}
 	plan := r.jobs.plan(states)
-	// Confirm outside the transaction, so that one locked schedule can't make other jobs end.
+	// Each step commits by itself, so that one locked schedule can't make other jobs end or wait.
 	if len(plan.confirm)+len(plan.miss) > 0 {
 		err = r.timers.countMisses(ctx, r.pool, plan.confirm, plan.miss)
 	}
-	if err == nil && plan.needsLock() {
+	if err == nil && len(plan.add) > 0 {
+		err = r.addJobs(ctx)
+	}
+	if err == nil && len(plan.change)+len(plan.end)+len(plan.forget) > 0 {
 		err = r.changeJobs(ctx)
 	}
 	return jobsInterval, err
 }
 
-// changeJobs plans again under a lock, and then stores and ends schedules. If another session has
-// the lock, the changes are left to the next check.
+func (r *Relay) addJobs(ctx context.Context) error {
+	plan, err := r.applyUnderLock(ctx, r.timers.applyAdditions)
+	r.logJobs(ctx, "stored a job", namesOf(plan.add))
+	return err
+}
+
 func (r *Relay) changeJobs(ctx context.Context) error {
+	plan, err := r.applyUnderLock(ctx, r.timers.applyChanges)
+	r.logJobs(ctx, "changed a job", namesOf(plan.change))
+	r.logJobs(ctx, "ended a schedule that no relay has among its jobs", plan.end)
+	return err
+}
+
+// applyUnderLock plans again under a lock, and returns the plan if apply has taken effect. If another
+// session has the lock, the work is left to the next check.
+func (r *Relay) applyUnderLock(ctx context.Context, apply func(context.Context, pgx.Tx, jobPlan) error) (jobPlan, error) {
 	var plan jobPlan
 	options := pgx.TxOptions{BeginQuery: r.pool.beginSQL() + `; ` + jobsLockTimeoutSQL}
 	err := pgx.BeginTxFunc(ctx, r.pool, options, func(tx pgx.Tx) error {
@@ -174,23 +188,16 @@ func (r *Relay) changeJobs(ctx context.Context) error {
 			return err
 		}
 		plan = r.jobs.plan(states)
-		return r.timers.applyJobs(ctx, tx, plan)
+		return apply(ctx, tx, plan)
 	})
-	if err == nil {
-		r.logJobs(ctx, plan)
+	if err != nil {
+		return jobPlan{}, err
 	}
-	return err
+	return plan, nil
 }
 
-func (r *Relay) logJobs(ctx context.Context, plan jobPlan) {
-	for _, name := range namesOf(plan.store) {
-		message := "timer relay: changed a job"
-		if slices.Contains(plan.add, name) {
-			message = "timer relay: stored a job"
-		}
-		r.logger.InfoContext(ctx, message, "destination", name.Destination, "key", name.Key)
-	}
-	for _, name := range plan.end {
-		r.logger.InfoContext(ctx, "timer relay: ended a schedule that no relay has among its jobs", "destination", name.Destination, "key", name.Key)
+func (r *Relay) logJobs(ctx context.Context, event string, names []ScheduleName) {
+	for _, name := range names {
+		r.logger.InfoContext(ctx, "timer relay: "+event, "destination", name.Destination, "key", name.Key)
 	}
 }

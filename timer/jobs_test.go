@@ -194,35 +194,66 @@ func TestJobThatIsDeletedRightAfterARunDoesNotRepeatIt(t *testing.T) {
 	require.Equal(t, []string{"a 02-15 00:00 UTC to 03-15 00:00", "a 03-15 00:00 UTC to 04-15 00:00"}, s.spans(inbox))
 }
 
-func TestEndedJobKeepsItsPauseForAWeek(t *testing.T) {
+func TestDeletedJobSendsItsMissedRun(t *testing.T) {
+	t.Parallel()
+	s := newClockSite(t, "2021-02-10T00:00Z")
+	relay := s.keeper(withJobs("a " + onThe15th))
+	s.keep(0, relay)
+	s.setClock("2021-02-20T00:00Z")
+	s.sync(s.pool, "job:", nil)
+	s.keep(0, relay)
+	inbox := s.start(timer.RelayConfig{})
+	s.pass("2021-02-21T00:00Z")
+	require.Equal(t, []string{"a 02-15 00:00 UTC to 03-15 00:00"}, s.spans(inbox))
+}
+
+func TestJobReturnsWithTheStateOfItsLastMoment(t *testing.T) {
+	t.Parallel()
+	s := newClockSite(t, "2021-02-10T00:00Z")
+	relay := s.keeper(withJobs("a @daily"))
+	s.keep(0, relay)
+	for i, change := range []func(context.Context, timer.DB, string, string) (bool, error){s.timers.PauseRepeat, s.timers.ResumeRepeat} {
+		s.do(change, "job:a")
+		s.do(s.timers.EndRepeat, "job:a")
+		s.keep(0, relay)
+		require.Equal(t, i == 0, s.schedules(timer.ListOptions{})[0].Paused)
+	}
+}
+
+func TestEndedJobKeepsItsPauseForAnHour(t *testing.T) {
 	t.Parallel()
 	s := newClockSite(t, "2021-02-10T00:00Z")
 	older, newer := s.keeper(withJobs()), s.keeper(withJobs("a @daily"))
 	s.keep(0, newer)
 	s.do(s.timers.PauseRepeat, "job:a")
-	for _, days := range []time.Duration{6, 8} {
+	for _, absence := range []time.Duration{55 * time.Minute, 65 * time.Minute} {
 		s.keep(time.Minute, older)
 		require.Empty(t, s.storedJobs())
-		s.advance(days * 24 * time.Hour)
-		s.keep(0, older)
+		s.advance(absence)
 		s.keep(0, newer)
-		require.Equal(t, days < 7, s.schedules(timer.ListOptions{})[0].Paused, "after %d days", days)
+		require.Equal(t, absence < time.Hour, s.schedules(timer.ListOptions{})[0].Paused, "after %v", absence)
 	}
+	s.keep(time.Minute, older)
+	s.advance(time.Hour)
+	s.keep(0, older)
+	require.Zero(t, s.count("recurring_jobs"))
 }
 
-func TestLockedScheduleEndsNoOtherJob(t *testing.T) {
+func TestLockedScheduleHarmsNoOtherJob(t *testing.T) {
 	t.Parallel()
 	s := newClockSite(t, "2021-02-10T00:00Z")
 	s.keep(0, s.keeper(withJobs("kept @daily", "locked @daily")))
-	relay := s.keeper(withJobs("kept @daily"))
+	relay := s.keeper(withJobs("deleted @daily", "kept @daily"))
 	s.keep(41*time.Second, relay)
 	tx := s.open(`SELECT FROM ladder.recurring WHERE key = 'job:locked' FOR UPDATE`)
 	s.run(`UPDATE ladder.recurring_jobs SET misses = 3 WHERE key = 'job:kept'`)
+	s.do(s.timers.EndRepeat, "job:deleted")
 	require.ErrorContains(t, relay(t.Context()), "lock timeout")
+	require.Contains(t, s.storedJobs(), "deleted @daily")
 	require.Equal(t, "0", s.ask(s.pool, `SELECT misses FROM ladder.recurring_jobs WHERE key = 'job:kept'`))
 	require.NoError(t, tx.Rollback(t.Context()))
 	s.keep(0, relay)
-	require.Equal(t, []string{"kept @daily"}, s.storedJobs())
+	require.Equal(t, []string{"deleted @daily", "kept @daily"}, s.storedJobs())
 }
 
 // Relays with random lists start and stop, and outages pass in between.
@@ -295,6 +326,8 @@ func TestRelayThatCannotKeepItsJobsDoesNotStart(t *testing.T) {
 	require.NoError(t, s.timers.Migrate(testwait.Context(t), s.pool))
 	require.ErrorContains(t, start(user, withJobs("a @daily")), "also on those that Migrate has added")
 	require.Equal(t, []string{"a @daily"}, user.storedJobs(), "a list needs no new grant")
+	require.NoError(t, s.keeper(withJobs("a @daily"))(t.Context()))
+	require.True(t, user.do(user.timers.EndRepeat, "job:a"), "nor does a deletion")
 	require.ErrorIs(t, start(s, withJobs("a TZ=EST @daily")), timer.ErrInvalidSchedule)
 }
 

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/rabbitladder/ladder/timer/internal/storage"
 )
 
 // This file has the statements of the table recurring_jobs. jobs.go says how relays use it.
@@ -18,6 +20,8 @@ func intervalSQL(d time.Duration) string { return fmt.Sprintf(`interval '%d s'`,
 func namesSQL(argument string) string {
 	return `json_to_recordset(` + argument + `::text::json) AS names (destination text, key text)`
 }
+
+var isRememberedSQL = `deleted_at > clock_timestamp() - ` + intervalSQL(deletedJobMemory)
 
 // readJobsSQL selects a jobState for each job in $1, and for each schedule or former job with the
 // prefix $2. The subqueries have a limit, so that PostgreSQL looks each row up by its key.
@@ -31,13 +35,11 @@ WITH given AS (
     SELECT n.destination, n.key, n.place, r.key IS NOT NULL AS is_stored,
         (r.cron, r.zone, r.skip_late, r.content_type, r.headers, r.body) = (n.cron, n.zone,
             n.skip_micros * interval '1 microsecond', n.content_type, n.headers::jsonb, decode(coalesce(n.body, ''), 'base64')) AS is_equal,
-        (j.paused, j.next, j.span_from) IS NOT DISTINCT FROM (r.paused, r.next, ` + spanStartSQL + `) AS is_copied,
-        j.misses, j.counted_at < clock_timestamp() - ` + intervalSQL(endedJobMemory) + ` AS is_expired
+        j.misses IS NOT NULL AS is_counted, j.misses, ` + isRememberedSQL + ` AS is_remembered
     FROM (given FULL JOIN known USING (destination, key)) AS n
-    LEFT JOIN LATERAL (SELECT destination, key, cron, zone, skip_late, content_type, headers, body, paused, next, span_from, span_for
+    LEFT JOIN LATERAL (SELECT key, cron, zone, skip_late, content_type, headers, body
         FROM ladder.recurring WHERE destination = n.destination AND key = n.key LIMIT 1) AS r ON true
-    LEFT JOIN LATERAL (SELECT misses, counted_at, paused, next, span_from
-        FROM ladder.recurring_jobs WHERE destination = n.destination AND key = n.key LIMIT 1) AS j ON true
+    LEFT JOIN LATERAL (SELECT misses, deleted_at FROM ladder.recurring_jobs WHERE destination = n.destination AND key = n.key LIMIT 1) AS j ON true
 )
 SELECT coalesce(json_agg(compared ORDER BY destination, key), '[]')::text FROM compared`
 
@@ -51,21 +53,14 @@ func (t *Timers) readJobs(ctx context.Context, db DB, list *jobList) ([]jobState
 
 // countMissesSQL resets the counts of the schedules in $1, and raises those of the schedules in $2,
 // unless they have changed within the last jobsInterval. A time in the future means that the clock
-// was set back. The statement also copies the state of each schedule that is still stored.
+// was set back.
 var countMissesSQL = `
-INSERT INTO ladder.recurring_jobs AS j (destination, key, misses, counted_at, paused, next, span_from)
-SELECT n.destination, n.key, n.misses, clock_timestamp(), r.paused, r.next, ` + spanStartSQL + `
-FROM (SELECT destination, key, 0 AS misses FROM ` + namesSQL("$1") + ` UNION ALL SELECT destination, key, 1 FROM ` + namesSQL("$2") + `) AS n
-LEFT JOIN LATERAL (
-    SELECT paused, next, span_from, span_for FROM ladder.recurring WHERE destination = n.destination AND key = n.key LIMIT 1
-) AS r ON true
-ORDER BY n.key COLLATE "C", n.destination COLLATE "C"
+INSERT INTO ladder.recurring_jobs AS j (destination, key, misses, counted_at)
+SELECT destination, key, misses, clock_timestamp()
+FROM (SELECT destination, key, 0 AS misses FROM ` + namesSQL("$1") + ` UNION ALL SELECT destination, key, 1 FROM ` + namesSQL("$2") + `) AS counted
+ORDER BY key COLLATE "C", destination COLLATE "C"
 ON CONFLICT (key, destination) DO UPDATE SET
-    misses = CASE WHEN excluded.misses = 0 THEN 0 ELSE j.misses + 1 END,
-    counted_at = excluded.counted_at,
-    paused = coalesce(excluded.paused, j.paused),
-    next = coalesce(excluded.next, j.next),
-    span_from = CASE WHEN excluded.next IS NULL THEN j.span_from ELSE excluded.span_from END
+    misses = CASE WHEN excluded.misses = 0 THEN 0 ELSE j.misses + 1 END, counted_at = excluded.counted_at
 WHERE excluded.misses = 0 OR j.counted_at NOT BETWEEN clock_timestamp() - ` + intervalSQL(jobsInterval) + ` AND clock_timestamp()`
 
 func (t *Timers) countMisses(ctx context.Context, db DB, confirmed, missed []ScheduleName) error {
@@ -100,32 +95,45 @@ func (t *Timers) tryLockJobs(ctx context.Context, tx pgx.Tx, prefix string) (loc
 	return err == nil, err
 }
 
-// restoreJobsSQL gives the schedules in $1, which were just added, the state of their last copy. If
-// the copy's next run has become due since, a relay may have sent that run. Such a schedule starts
-// afresh, so that no run is doubled. A paused schedule has sent nothing, and keeps its missed runs.
+// restoreJobsSQL gives the schedules in $1, which were just added, the state that they had when they
+// were deleted. As after Repeat, a run that is due is still sent, and the next span begins where the
+// last one ended. Each state is used only once.
 var restoreJobsSQL = `
-UPDATE ladder.recurring AS r SET paused = j.paused, span_from = j.span_from,
-    (next, span_for) = (SELECT kept, kept FROM (SELECT CASE WHEN j.next <= clock_timestamp() THEN j.next ELSE r.next END) AS once (kept))
-FROM ` + namesSQL("$1") + ` JOIN ladder.recurring_jobs AS j USING (destination, key)
-WHERE r.destination = j.destination AND r.key = j.key AND (j.paused OR j.next > clock_timestamp())`
+WITH used AS (
+    UPDATE ladder.recurring_jobs AS r SET deleted_at = NULL FROM ` + namesSQL("$1") + `
+    WHERE r.destination = names.destination AND r.key = names.key AND ` + isRememberedSQL + `
+    RETURNING r.destination, r.key, r.paused, ` + spanStartSQL + ` AS span_start,
+        CASE WHEN r.next <= clock_timestamp() THEN r.next END AS missed
+)
+UPDATE ladder.recurring AS r SET paused = used.paused, span_from = span_start, next = coalesce(missed, next), span_for = coalesce(missed, next)
+FROM used WHERE r.destination = used.destination AND r.key = used.key`
 
 // endJobsSQL ends the schedules in $1, and deletes the counts of the former jobs in $2.
 var endJobsSQL = `
 WITH others AS (SELECT destination, key FROM ` + namesSQL("$1") + `), ` + endOthersSQL + `
 DELETE FROM ladder.recurring_jobs AS j USING ` + namesSQL("$2") + ` WHERE j.destination = names.destination AND j.key = names.key`
 
-// applyJobs makes those changes of a plan that need the lock of tryLockJobs.
-func (t *Timers) applyJobs(ctx context.Context, tx pgx.Tx, plan jobPlan) error {
-	if _, err := (postgres{t}).putSchedules(ctx, tx, plan.store); err != nil {
+// applyAdditions stores the missing jobs of a plan. It needs the lock of tryLockJobs.
+func (t *Timers) applyAdditions(ctx context.Context, tx pgx.Tx, plan jobPlan) error {
+	if err := t.storeJobs(ctx, tx, plan.add); err != nil {
 		return err
 	}
-	if err := t.execOnNames(ctx, tx, restoreJobsSQL, plan.add); err != nil {
-		return err
-	}
-	if err := t.countMisses(ctx, tx, namesOf(plan.store), plan.end); err != nil {
+	return t.execOnNames(ctx, tx, restoreJobsSQL, namesOf(plan.add))
+}
+
+// applyChanges changes, ends and forgets the jobs of a plan. It needs the lock of tryLockJobs.
+func (t *Timers) applyChanges(ctx context.Context, tx pgx.Tx, plan jobPlan) error {
+	if err := t.storeJobs(ctx, tx, plan.change); err != nil {
 		return err
 	}
 	return t.execOnNames(ctx, tx, endJobsSQL, plan.end, plan.forget)
+}
+
+func (t *Timers) storeJobs(ctx context.Context, tx pgx.Tx, jobs []storage.Recurring) error {
+	if _, err := (postgres{t}).putSchedules(ctx, tx, jobs); err != nil {
+		return err
+	}
+	return t.countMisses(ctx, tx, namesOf(jobs), nil)
 }
 
 // canReadJobsSQL is false if the tables are outdated, or the user has no grant on recurring_jobs.

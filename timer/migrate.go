@@ -1,6 +1,7 @@
 package timer
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"fmt"
@@ -10,9 +11,10 @@ import (
 
 // A schemaStep upgrades the tables by one version.
 type schemaStep struct {
-	sql     string // statements, each with its semicolon
-	alters  string // the existing table that sql changes, if any: one of lockOrder
-	indexes []optionalIndex
+	sql      string // statements, each with its semicolon
+	alters   string // the existing table that sql changes, if any: one of lockOrder
+	lockMode string // of that table, if readers can go on meanwhile
+	indexes  []optionalIndex
 }
 
 // statements returns all the SQL of a step.
@@ -40,8 +42,8 @@ var jobsSchema string
 // release runs on the new tables, so a change must follow these rules:
 //
 //   - Append a step, and add its checksum to TestReleasedStepsNeverChange. Never edit old steps.
-//   - Only add: tables, indexes that are not unique, and columns that are nullable or have a
-//     constant default. Statements name their columns, and never use *.
+//   - Only add: tables, triggers, indexes that are not unique, and columns that are nullable or
+//     have a constant default. Statements name their columns, and never use *.
 //   - Write IF NOT EXISTS, because the script from Timers.Migration runs all steps again.
 //   - End a line with a semicolon only at the end of a statement. Migration tools split there.
 //   - Be quick. The altered table is locked until the commit, so add an index as an optionalIndex.
@@ -49,7 +51,12 @@ var schemaSteps = []schemaStep{
 	{sql: firstSchema},
 	{sql: recurringSchema},
 	{sql: spansSchema, alters: "ladder.recurring"},
-	{sql: jobsSchema, indexes: []optionalIndex{scheduleKeyIndex, dueNameIndex}},
+	{
+		sql:      jobsSchema,
+		alters:   "ladder.recurring",
+		lockMode: "SHARE ROW EXCLUSIVE",
+		indexes:  []optionalIndex{scheduleKeyIndex, dueNameIndex},
+	},
 }
 
 // schedulesVersion is the first version that has all the columns that schedules need.
@@ -235,7 +242,8 @@ func locksSQL(steps []schemaStep) (locks []string) {
 	for _, table := range lockOrder {
 		for i, s := range steps {
 			if s.alters == table {
-				locks = append(locks, fmt.Sprintf("IF %s AND to_regclass('%s') IS NOT NULL THEN LOCK TABLE %[2]s; END IF;", isBelowVersionSQL(i+1), table))
+				const format = "IF %s AND to_regclass('%s') IS NOT NULL THEN LOCK TABLE %[2]s IN %s MODE; END IF;"
+				locks = append(locks, fmt.Sprintf(format, isBelowVersionSQL(i+1), table, cmp.Or(s.lockMode, "ACCESS EXCLUSIVE")))
 			}
 			for _, x := range s.indexes {
 				if x.table == table {
