@@ -151,6 +151,10 @@ func (p *builder) rebuildReplayed(ctx context.Context, m wire.Republished) *outg
 	if received.TimerKey != "" {
 		headers[HeaderTimerKey] = received.TimerKey
 	}
+	// With a deadline that has passed, the message could only fail again.
+	if deadline := deadlineOf(received); deadline.After(time.Now()) {
+		headers[HeaderDeadline] = deadline.UnixMilli()
+	}
 	origin.User = cmp.Or(origin.User, m.Received.UserId)
 	if !staysSigned {
 		origin.Proof = "" // or a later correction would stay for a UserId that is already lost

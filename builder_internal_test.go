@@ -289,3 +289,22 @@ func TestWhoAddsHeadersToWhichMessage(t *testing.T) {
 	failed := write(t, b.rebuildForQueue(t.Context(), new(amqp.Delivery), "work.failed", nil), 1)
 	assert.Empty(t, failed.Headers)
 }
+
+func TestReplayDropsOnlyADeadlineThatHasPassed(t *testing.T) {
+	t.Parallel()
+	for left, isKept := range map[time.Duration]bool{-time.Hour: false, 0: false, time.Millisecond: true} {
+		synctest.Test(t, func(t *testing.T) {
+			p, sender := recordedPublisher(t, Config{})
+			deadline := time.Now().Add(left).UnixMilli()
+			failed := thirdAttempt()
+			failed.Headers[HeaderDeadline] = deadline
+			failed.Headers[headerExpiryApplies] = false
+			_, err := move(t, p, wire.Republished{Delivery: failed, Received: failed, Target: wire.ToQueue, Queue: "jobs"})
+			require.NoError(t, err)
+
+			headers := sender.last().Publishing.Headers
+			assert.Equal(t, isKept, headers[HeaderDeadline] == deadline, left)
+			assert.NotContains(t, headers, headerExpiryApplies, "consumers must enforce the deadline again")
+		})
+	}
+}
