@@ -28,6 +28,7 @@ type message struct {
 	ForKey                 string       // the customer key in quotes, only of a failed message that has one
 	TimerKey               string
 	Deadline               time.Time
+	Expires                time.Time // the end of the Expiration, if that comes before the deadline
 
 	failed       *ladder.Delivery // nil for a parked message
 	parked       *ops.Parked      // nil for a failed message
@@ -40,7 +41,8 @@ func newFailedMessage(d *ladder.Delivery) message {
 	m := message{
 		Message:     overview.FailedMessage(d),
 		TimerKey:    d.TimerKey,
-		Deadline:    d.Expires,
+		Deadline:    sheet.DeadlineOf(d.Headers),
+		Expires:     sheet.ExpirationOf(d.Expires, d.Headers),
 		Key:         overview.KeyOfFailed(d),
 		MessageID:   d.MessageId,
 		Destination: d.Destination,
@@ -61,7 +63,8 @@ func newParkedMessage(p ops.Parked) message {
 	m := message{
 		Message:     overview.ParkedMessage(p),
 		TimerKey:    p.TimerKey,
-		Deadline:    p.Expires,
+		Deadline:    sheet.DeadlineOf(p.Message.Headers),
+		Expires:     sheet.ExpirationOf(p.Expires, p.Message.Headers),
 		Key:         overview.KeyOfParked(p),
 		MessageID:   p.MessageID,
 		Destination: p.Destination,

@@ -42,7 +42,7 @@ func printDelayed(out io.Writer, flags *ladderFlags, list iter.Seq[ops.Delayed],
 		body := bodyPreview(m.Message.ContentType, m.Message.ContentEncoding, m.Message.Body)
 		return []any{
 			m.MessageID, m.Destination, timeIfKnown(m.NotBefore), timeIfKnown(m.Sent), cmp.Or(m.Queue, "-"), m.Attempt,
-			quoteIfSet(m.TimerKey), deadlineCell(m.Expires), body,
+			quoteIfSet(m.TimerKey), deadlineCell(sheet.DeadlineOf(m.Message.Headers)), body,
 		}
 	})
 }

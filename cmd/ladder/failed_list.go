@@ -63,7 +63,7 @@ func (c *failedListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 		body := bodyPreview(d.ContentType, d.ContentEncoding, d.Body)
 		return []any{
 			d.MessageId, destination, d.Attempt, queue, timeIfKnown(last), len(d.Body), reason,
-			quoteIfSet(d.TimerKey), deadlineCell(d.Expires), body,
+			quoteIfSet(d.TimerKey), deadlineCell(sheet.DeadlineOf(d.Headers)), body,
 		}
 	})
 	return truncated, err

@@ -66,5 +66,5 @@ func parkedRow(p ops.Parked) []any {
 		p.Destination = fmt.Sprintf("exchange %s, key %q", p.ToExchange, p.Key)
 	}
 	body := bodyPreview(p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)
-	return []any{p.MessageID, p.Destination, due, p.Size, p.Exchange, quoteIfSet(p.TimerKey), deadlineCell(p.Expires), body}
+	return []any{p.MessageID, p.Destination, due, p.Size, p.Exchange, quoteIfSet(p.TimerKey), deadlineCell(sheet.DeadlineOf(p.Message.Headers)), body}
 }

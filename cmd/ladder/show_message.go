@@ -17,6 +17,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/content"
 	"github.com/rabbitladder/ladder/internal/text/fields"
+	"github.com/rabbitladder/ladder/internal/text/sheet"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -50,7 +51,8 @@ func newShownFailed(d *ladder.Delivery) shownMessage {
 		{"Reason", f.Reason},
 		{"Attempts", strconv.Itoa(f.Attempts)},
 		{"Was due", formatIfSet(d.NotBefore)},
-		{"Deadline", formatIfSet(f.Expires)},
+		{"Deadline", formatIfSet(sheet.DeadlineOf(d.Headers))},
+		{"Expires", formatIfSet(sheet.ExpirationOf(f.Expires, d.Headers))},
 		{"First failure", formatIfSet(f.First)},
 		{"Last failure", formatIfSet(f.Last)},
 		{"Exchange", f.Exchange},
@@ -73,7 +75,8 @@ func newShownParked(p ops.Parked) shownMessage {
 		{"For exchange", p.ToExchange},
 		{"Timer key", quoteIfSet(p.TimerKey)},
 		{"Was due", formatIfSet(p.NotBefore)},
-		{"Deadline", formatIfSet(p.Expires)},
+		{"Deadline", formatIfSet(sheet.DeadlineOf(p.Message.Headers))},
+		{"Expires", formatIfSet(sheet.ExpirationOf(p.Expires, p.Message.Headers))},
 		{"Not routed by", p.Exchange},
 		{"Routing key", p.Key},
 	}}
@@ -96,7 +99,8 @@ func newShownStopped(d ops.Delayed) shownMessage {
 		{"Next attempt", strconv.Itoa(d.Attempt)},
 		{"Sent", formatIfSet(d.Sent)},
 		{"Due", formatIfSet(d.NotBefore)},
-		{"Deadline", formatIfSet(d.Expires)},
+		{"Deadline", formatIfSet(sheet.DeadlineOf(d.Message.Headers))},
+		{"Expires", formatIfSet(sheet.ExpirationOf(d.Expires, d.Message.Headers))},
 	}}
 	m.Headers = tables.ForJSON(m.Headers) // also removes the signature
 	m.toJSON = func(details detailsJSON) any {

@@ -20,6 +20,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/table"
 	"github.com/rabbitladder/ladder/internal/text/content"
+	"github.com/rabbitladder/ladder/internal/text/jsontime"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -43,7 +44,7 @@ func Failed(w io.Writer, zone *time.Location) *Sorted[*ladder.Delivery] {
 		}
 		contents := contentCells(d.Headers, d.ContentType, d.ContentEncoding, d.Body)
 		trailing := []string{o.Exchange, o.RoutingKey, o.User, o.Died(), f.Key}
-		return slices.Concat(leading, contents, trailing, timerCells(d.TimerKey, d.Expires, zone))
+		return slices.Concat(leading, contents, trailing, timerCells(d.TimerKey, DeadlineOf(d.Headers), zone))
 	})
 }
 
@@ -57,7 +58,7 @@ func Parked(w io.Writer, zone *time.Location) *Sorted[ops.Parked] {
 		leading := []string{p.MessageID, p.Message.CorrelationId, p.Destination, p.PublishedFor, due, dueZone, p.Exchange}
 		contents := contentCells(p.Message.Headers, p.Message.ContentType, p.Message.ContentEncoding, p.Message.Body)
 		trailing := []string{p.ToExchange, p.Key}
-		return slices.Concat(leading, contents, trailing, timerCells(p.TimerKey, p.Expires, zone))
+		return slices.Concat(leading, contents, trailing, timerCells(p.TimerKey, DeadlineOf(p.Message.Headers), zone))
 	})
 }
 
@@ -73,8 +74,26 @@ func Delayed(w io.Writer, zone *time.Location) *Sorted[ops.Delayed] {
 			sent, sentZone, due, dueZone,
 		}
 		contents := contentCells(m.Message.Headers, m.Message.ContentType, m.Message.ContentEncoding, m.Message.Body)
-		return slices.Concat(leading, contents, timerCells(m.TimerKey, m.Expires, zone))
+		return slices.Concat(leading, contents, timerCells(m.TimerKey, DeadlineOf(m.Message.Headers), zone))
 	})
+}
+
+// DeadlineOf returns the deadline in a message's headers, or the zero time. Unlike
+// Delivery.Expires, the result is never the end of an Expiration.
+func DeadlineOf(headers amqp.Table) time.Time {
+	ms, ok := table.Integer(headers[ladder.HeaderDeadline])
+	if !ok {
+		return time.Time{}
+	}
+	return jsontime.OrZero(time.UnixMilli(ms))
+}
+
+// ExpirationOf returns a message's Expires, or the zero time if that only repeats its deadline.
+func ExpirationOf(expires time.Time, headers amqp.Table) time.Time {
+	if expires.Equal(DeadlineOf(headers)) {
+		return time.Time{}
+	}
+	return jsontime.OrZero(expires)
 }
 
 var timerHeading = []string{"timer_key", "deadline", "deadline_zone"}

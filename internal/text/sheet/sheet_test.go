@@ -78,8 +78,8 @@ func TestFailed(t *testing.T) {
 	var out bytes.Buffer
 	w := sheet.Failed(&out, berlin)
 	require.NoError(t, w.Write(&ladder.Delivery{
-		MessageId: "a", Body: []byte("Grüße"), Headers: amqp.Table{"<n>": math.NaN(), ladder.HeaderAttempt: 3},
-		TimerKey: "=visit", Expires: first,
+		MessageId: "a", Body: []byte("Grüße"), Headers: amqp.Table{"<n>": math.NaN(), ladder.HeaderAttempt: 3, ladder.HeaderDeadline: first.UnixMilli()},
+		TimerKey:    "=visit",
 		Destination: "mail", Attempt: 3, Failure: &ladder.Failure{Queue: "mailer", Reason: "down", First: first, Last: first.Add(time.Hour), Key: "shop-7", HasKey: true},
 	}))
 	require.NoError(t, w.Write(&ladder.Delivery{MessageId: "b", Body: []byte{0x80}, Attempt: 1}))
