@@ -56,6 +56,7 @@ type confirmPage struct {
 	Suggestion     string
 	QueueHint      string
 	HasUserIDs     bool // at least one message has a UserId
+	PastDeadline   int  // how many failed messages have a deadline that has passed
 	// The form's fields, as the user typed them.
 	To, Rate, Note string
 
@@ -209,6 +210,9 @@ func (p *confirmPage) tryDrop(
 func (p *confirmPage) add(m message, t *replayTargets) {
 	p.keys = append(p.keys, m.Key)
 	p.HasUserIDs = p.HasUserIDs || m.HasUserID()
+	if m.LosesDeadline() {
+		p.PastDeadline++
+	}
 	if len(p.CheckedKeys) > 0 {
 		p.checkedIDs = append(p.checkedIDs, m.Name())
 	}

@@ -85,6 +85,11 @@ func (m message) Name() string {
 	return cmp.Or(humanize.Shorten(m.MessageID, 255), "message without ID")
 }
 
+// LosesDeadline reports whether a replay would drop the message's deadline, because it has passed.
+func (m message) LosesDeadline() bool {
+	return m.failed != nil && overview.MissesDeadline(time.Now(), m.Deadline)
+}
+
 // decodeBody decompresses the body. On failure it returns the raw body and an error.
 func (m message) decodeBody() ([]byte, error) { return content.Decode(m.Encoding, m.body) }
 
