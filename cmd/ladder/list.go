@@ -92,6 +92,9 @@ func (l queueList[T]) runWith(filter filter, flags *ladderFlags, parsed *kong.Co
 		return err
 	}
 	reportScan(stdio.err, seen, l.isFiltered, listed)
+	if listed == 0 && filter.hasCustomerKey() {
+		printProse(stdio.err, timerKeyHint)
+	}
 	reportSkipped(stdio.err, seen)
 	if err := filter.unsearchable.err(); err != nil {
 		printProse(stdio.err, err.Error())
