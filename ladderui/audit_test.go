@@ -107,7 +107,8 @@ func TestActionsOnTimersAreNoted(t *testing.T) {
 	}
 	a.ask(http.MethodPost, "timers", one("resend", "c")) // it only asks
 	a.click("timers", one("resend together", "c"), "resend timers", 2, where+", prefix c")
-	a.click("timers", one("delete", "d"), "cancel timers", 1, where+", key d")
+	path, form = s.fields("timers?unsendable=1", "delete")
+	a.click(path, form, "cancel timers", 1, where+", key d")
 
 	s.repeat(destination, "e")
 	for _, verb := range []string{"run", "pause", "resume", "end"} {

@@ -179,14 +179,15 @@ func (h *handler) changeTimer(r *request) (actionResult, error) {
 	if err != nil {
 		return actionResult{}, err
 	}
+	id := r.PostForm.Get("message")
 	var done string
 	switch r.PostForm.Get("do") {
 	case "cancel":
-		done, err = h.cancelTimer(r, destination, key)
+		done, err = h.cancelTimer(r, destination, key, id)
 	case "move":
 		done, err = h.moveTimer(r, destination, key)
 	case "delete":
-		done, err = h.deleteUnsendable(r, destination, key)
+		done, err = h.deleteUnsendable(r, destination, key, id)
 	case "resend":
 		done, err = h.resendOrAsk(r, destination, key)
 	case "resend together":
@@ -197,15 +198,20 @@ func (h *handler) changeTimer(r *request) (actionResult, error) {
 	return actionResult{Key: key, Text: done}, err
 }
 
-const timerGoneText = "does not exist: it was sent or cancelled."
+const timerGoneText = "does not exist: it was sent, cancelled or replaced."
 
-func (h *handler) cancelTimer(r *request, destination, key string) (string, error) {
+// cancelTimer cancels the message with the ID, and leaves other messages that have the same key.
+func (h *handler) cancelTimer(r *request, destination, key, id string) (string, error) {
 	ctx := r.Context()
-	before, err := h.timersWithKey(ctx, destination, key)
+	wasUnsendable, err := h.isUnsendable(ctx, destination, key, id)
 	if err != nil {
 		return "", err
 	}
-	verdict, err := h.Timers.Cancel(ctx, h.Database, destination, key)
+	exactKey := key
+	if !strings.HasSuffix(key, id) {
+		exactKey += "@" + id
+	}
+	verdict, err := h.Timers.Cancel(ctx, h.Database, destination, exactKey)
 	if err != nil {
 		return "", err
 	}
@@ -215,7 +221,7 @@ func (h *handler) cancelTimer(r *request, destination, key string) (string, erro
 	case verdict == timer.Cancelled:
 		done = "is cancelled: its message will not be sent."
 		changed = 1
-	case verdict == timer.TooLate && slices.ContainsFunc(before, isUnsendable) && !slices.ContainsFunc(before, isBeingSent):
+	case verdict == timer.TooLate && wasUnsendable:
 		done = "is cancelled, but an earlier attempt may have delivered its message."
 		changed = 1
 	case verdict == timer.TooLate:
@@ -262,8 +268,6 @@ func (h *handler) timersWithKey(ctx context.Context, destination, key string) ([
 }
 
 func isWaiting(e timer.Entry) bool    { return e.Attempts == 0 }
-func isBeingSent(e timer.Entry) bool  { return e.Attempts > 0 && !e.Unsendable }
-func isUnsendable(e timer.Entry) bool { return e.Unsendable }
 func isResendable(e timer.Entry) bool { return e.Unsendable || e.BackingOff }
 
 // missesDeadline reports whether a timer can be moved, and would be too old at the given due time.

@@ -1,6 +1,7 @@
 package ladderui
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"html/template"
@@ -44,19 +45,19 @@ func (h *handler) findFailed(ctx context.Context, page *timerPage) error {
 	return nil
 }
 
-// deleteUnsendable cancels an unsendable timer. It refuses if a waiting timer has the same key,
-// because Cancel would remove both, and the waiting timer may be a corrected replacement.
-func (h *handler) deleteUnsendable(r *request, destination, key string) (string, error) {
-	entries, err := h.timersWithKey(r.Context(), destination, key)
-	switch {
-	case err != nil:
-		return "", err
-	case !slices.ContainsFunc(entries, isUnsendable):
-		return "", errNotUnsendable
-	case slices.ContainsFunc(entries, isWaiting):
-		return "", errors.New("nothing was done: a waiting timer has the same key. Cancel that one to cancel both, or wait until it is sent")
+// deleteUnsendable cancels an unsendable timer. It refuses if the timer has since been resent or
+// replaced.
+func (h *handler) deleteUnsendable(r *request, destination, key, id string) (string, error) {
+	if found, err := h.isUnsendable(r.Context(), destination, key, id); err != nil || !found {
+		return "", cmp.Or(err, errNotUnsendable)
 	}
-	return h.cancelTimer(r, destination, key)
+	return h.cancelTimer(r, destination, key, id)
+}
+
+// isUnsendable reports whether an unsendable timer has the key and the message ID.
+func (h *handler) isUnsendable(ctx context.Context, destination, key, id string) (bool, error) {
+	entries, err := h.timersWithKey(ctx, destination, key)
+	return slices.ContainsFunc(entries, func(e timer.Entry) bool { return e.Unsendable && e.MessageID == id }), err
 }
 
 // A resendPrompt asks the user whether to resend other timers too. Timers.Resend takes a key

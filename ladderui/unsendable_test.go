@@ -91,9 +91,26 @@ func TestCancelUnsendableTimers(t *testing.T) {
 	s.schedule(destination, "pay") // the correction
 	contains(t, stale(), "not unsendable any more")
 	s.claimed(destination, "pay", 2, "-infinity")
-	contains(t, stale(), "a waiting timer has the same key")
+	contains(t, stale(), "not unsendable any more")
 	require.Len(t, s.list(destination), 2)
-	contains(t, s.form("timers", "cancel")(), "pay is cancelled, but an earlier attempt", "There are no timers")
+	contains(t, s.form("timers", "delete")(), "pay is cancelled, but an earlier attempt")
+	contains(t, s.form("timers", "cancel")(), "pay is cancelled: its message will not be sent", "There are no timers")
+}
+
+func TestCancelTakesOnlyTheClickedMessage(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	addEvent := func(id string) {
+		s.exec(`INSERT INTO ladder.outbox VALUES ($1, 'pay', now(), $2, '', '{}', '', '-infinity', 1, 'too large')`, destination, id)
+	}
+	const older, newer = "00000000-0000-8000-8000-000000000001", "00000000-0000-8000-8000-000000000002"
+	addEvent(older)
+	cancelOlder := s.form("timers", "delete")
+	addEvent(newer)
+	contains(t, cancelOlder(), "pay is cancelled")
+	left := s.list(destination)
+	require.Len(t, left, 1)
+	require.Equal(t, newer, left[0].MessageID)
 }
 
 func TestResentTimersCanBeCancelledButNotMoved(t *testing.T) {
