@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/alecthomas/kong"
@@ -15,6 +16,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/timer"
 )
@@ -96,6 +98,33 @@ func (s *timerSelection) listByKey(ctx context.Context, timers *timer.Timers, db
 	return slices.DeleteFunc(page, func(e timer.Entry) bool { return e.Key != *s.Key }), err
 }
 
+// listForCancel is like listByKey, but also finds a message by KEY@MESSAGE-ID, as Cancel does.
+func (s *timerSelection) listForCancel(ctx context.Context, timers *timer.Timers, db timer.DB) ([]timer.Entry, error) {
+	found, err := s.listByKey(ctx, timers, db)
+	key, id, hasID := strings.CutLast(*s.Key, "@")
+	if err != nil || len(found) > 0 || !hasID {
+		return found, err
+	}
+	page, err := timers.List(ctx, db, s.Destination, timer.ListOptions{Prefix: key, Limit: 1})
+	return slices.DeleteFunc(page, func(e timer.Entry) bool { return e.Key != key || e.MessageID != id }), err
+}
+
+// printOlderHint tells the user if older messages of the key are listed as KEY@MESSAGE-ID, where a
+// command for the key does not reach them. Errors are ignored, because the change is already made.
+func (s *timerSelection) printOlderHint(ctx context.Context, flags *ladderFlags, stdio streams) {
+	prefix := *s.Key + "@"
+	_ = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
+		page, err := timers.List(ctx, db, s.Destination, timer.ListOptions{Prefix: prefix})
+		if slices.ContainsFunc(page, func(e timer.Entry) bool { return e.Key == prefix+e.MessageID }) {
+			fmt.Fprintf(stdio.err, "Older messages with this key remain. To list, cancel or move them, pass --prefix %s in place of the key.\n", suggest.Quote(prefix))
+		}
+		return err
+	})
+}
+
+const cancelByIDHint = `To cancel one particular message, pass KEY@MESSAGE-ID as the key, with the ID from "ladder timers list".
+If the listed key already ends with that ID, pass it as it is.`
+
 // countUnsendable counts the unsendable timers with the prefix. The second result says how many of
 // them had several attempts. For such a timer, an earlier attempt may have delivered the message.
 func (s *timerSelection) countUnsendable(ctx context.Context, timers *timer.Timers, db timer.DB) (all, retried int, err error) {
@@ -116,6 +145,7 @@ func (s *timerSelection) countUnsendable(ctx context.Context, timers *timer.Time
 }
 
 func isUnsendable(e timer.Entry) bool { return e.Unsendable }
+func isBeingSent(e timer.Entry) bool  { return e.Attempts > 0 && !e.Unsendable }
 func isMovable(e timer.Entry) bool    { return e.Attempts == 0 && e.Error == "" }
 
 // reportVerdict prints the outcome of changing one timer. It returns an error if the verdict is
@@ -181,6 +211,9 @@ key in the meantime, the command cancels the new one, but still reports that it 
 An unsendable timer is deleted, and the exit code is 0. The command says if an earlier attempt may have delivered its message.
 Schedules are not affected: see "ladder timers end".
 
+Several messages without a delay can have the same key. The key then cancels only the newest, and the command says that others remain.
+` + cancelByIDHint + `
+
 Examples:
   ladder timers cancel reminders trial-ending:42
   ladder timers cancel reminders --prefix order:42:`
@@ -198,22 +231,24 @@ func (c *timersCancelCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 		return err
 	}
 	var verdict timer.Verdict
-	var deleted bool // Cancel deleted an unsendable timer, although its verdict is TooLate
-	var before []timer.Entry
+	var before, left []timer.Entry
 	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) (err error) {
-		if before, err = c.listByKey(ctx, timers, db); err != nil {
+		if before, err = c.listForCancel(ctx, timers, db); err != nil {
 			return err
 		}
 		verdict, err = timers.Cancel(ctx, db, c.Destination, *c.Key)
-		if verdict != timer.TooLate || !slices.ContainsFunc(before, isUnsendable) {
+		if err != nil || !slices.ContainsFunc(before, isUnsendable) {
 			return err
 		}
-		left, err := c.listByKey(ctx, timers, db)
-		deleted = len(left) == 0
+		left, err = c.listForCancel(ctx, timers, db)
 		return err
 	})
 	if err != nil {
 		return err
+	}
+	defer c.printOlderHint(ctx, flags, stdio)
+	if slices.ContainsFunc(left, isUnsendable) {
+		defer printProse(stdio.err, "Older unsendable messages with this key remain.\n"+cancelByIDHint)
 	}
 	// Several timers can share the key. Even if the verdict is TooLate, Cancel has deleted the
 	// waiting and the unsendable timers, so the journal (the audit log) must record the action.
@@ -223,7 +258,8 @@ func (c *timersCancelCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 		action := timersAction{kind: "cancel timers", filter: c.describeKey(), note: c.Note, count: 1}
 		defer flags.recordTimersAction(ctx, action)
 	}
-	if deleted {
+	hadUnsendable := slices.ContainsFunc(before, isUnsendable)
+	if verdict == timer.TooLate && hadUnsendable && !slices.ContainsFunc(left, isBeingSent) {
 		const text = "The unsendable timer is deleted. An earlier attempt may have delivered its message."
 		return timersOutcome{text: text, json: unsendableVerdictJSON()}.print(flags, stdio)
 	}
@@ -323,9 +359,11 @@ func (c *timersMoveCommand) Run(ctx context.Context, flags *ladderFlags, stdio s
 		}
 		return err
 	})
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+	defer c.printOlderHint(ctx, flags, stdio)
+	switch {
 	case verdict == timer.Moved:
 		defer flags.recordTimersAction(ctx, timersAction{
 			kind:   "move timers",
@@ -380,7 +418,11 @@ func (s *timerSelection) countPastDeadline(ctx context.Context, flags *ladderFla
 	return n, withNothingChanged(err)
 }
 
-const resendHint = `Use "ladder timers resend" to try again now, or "ladder timers schedule" for a new time.`
+const resendHint = `Use "ladder timers resend" to try again now, or "ladder timers schedule" for a new time.
+` + notReplacedHint
+
+const notReplacedHint = `A message that had no delay is never replaced, so cancel it before you schedule it again.
+` + cancelByIDHint
 
 func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, stdio streams) error {
 	by := time.Duration(optional.OrZero(c.By))

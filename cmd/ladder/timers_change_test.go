@@ -212,3 +212,32 @@ func TestAPromptChangesOnlyTheTimersThatItCounted(t *testing.T) {
 		assert.Contains(t, r.out, " 2 timers")
 	}
 }
+
+func TestChangingAKeySaysThatOlderMessagesRemain(t *testing.T) {
+	t.Parallel()
+	s := newTimerFixture(t)
+	s.schedule(s.pool, "v:8@example.com", time.Hour, "")
+	assert.Empty(t, s.do("cancel", "reminders", "v:8", "--yes").err)
+	s.feed(strings.Repeat(`{"key": "v:9", "delay": "0s"}`+"\n", 3))
+	for _, line := range []string{"move reminders v:9 --delay 1h", "cancel reminders v:9 --yes", "cancel reminders v:9 --yes"} {
+		assert.Regexp(t, `Older messages with this key remain.*--prefix '?v:9@`, s.do(strings.Fields(line)...).err, line)
+	}
+	assert.Equal(t, "Cancelled 2 timers.\n", s.do("cancel", "reminders", "--prefix", "v:9@", "--yes").out)
+}
+
+func TestCancelOneOfSeveralUnsendableMessages(t *testing.T) {
+	t.Parallel()
+	s := newTimerFixture(t)
+	for range 3 {
+		s.leaving("reminders", "v:9", never, 2)
+	}
+	s.exec(`UPDATE ladder.outbox SET message_id = overlay(message_id::text PLACING '8' FROM 15)::uuid`) // as without a delay
+	id := s.listed()[0].MessageID
+	const deleted = "The unsendable timer is deleted. An earlier attempt may have delivered its message.\n"
+	assert.Equal(t, ran{0, deleted, ""}, s.do("cancel", "reminders", "v:9@"+id, "--yes"))
+	assert.NotContains(t, s.do("list", "reminders").out, id)
+	r := s.do("cancel", "reminders", "v:9", "--yes")
+	assert.Equal(t, deleted, r.out)
+	assert.Contains(t, r.err, "KEY@MESSAGE-ID")
+	assert.Len(t, s.listed(), 1)
+}

@@ -63,8 +63,7 @@ func resendCommandFor(destinations []string) string {
 // unsendableHint says what to do about timers whose sending has failed for good.
 func unsendableHint(destinations []string) string {
 	return "Relays have given up on the unsendable timers. Remove the cause and run " + resendCommandFor(destinations) +
-		",\nor correct them with `ladder timers schedule`, or delete them with `ladder timers cancel`." +
-		"\nA message that had no delay is never replaced, so cancel it before you schedule its correction."
+		",\nor correct them with `ladder timers schedule`, or delete them with `ladder timers cancel`.\n" + notReplacedHint
 }
 
 func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {

@@ -52,8 +52,9 @@ A time without an offset is in this machine's zone, and must not be in the past.
 
 A timer replaces a waiting or unsendable one with the same key, so this is also how you correct an unsendable timer. The new message
 has a new identifier. If an earlier attempt has delivered the old one, consumers get both. Once a timer is being sent or has been sent,
-its key is free again. If you then repeat the command, the message is sent a second time, even with --if-absent. A timer with
-"delay": "0s" is never replaced, so cancel it before you correct it.
+its key is free again. If you then repeat the command, the message is sent a second time, even with --if-absent.
+
+` + notReplacedHint + `
 
 Examples:
   ladder timers schedule reminders timers.jsonl
