@@ -45,7 +45,9 @@ A key is text or a whole number: 7 and "7" are the same key. A body is text, an 
 as you wrote it, with the content type application/json. Text has no content type. Set "content_type" for another one.
 
 "deadline" is a time like "at". From then on, consumers send the message to their failed queue instead of handling it.
-A key can occur on a later line again only after "delay": "0s", and not with --if-absent.
+A date alone as a deadline means the start of that day.
+
+Two lines can have the same key only if the first has "delay": "0s", and you don't pass --if-absent.
 
 A time without an offset is in this machine's zone, and must not be in the past. If a line is wrong, nothing is stored. The limits are
 100000 timers and 64 MiB of input, 64 KiB for a body and 366 days for a delay.
