@@ -33,7 +33,7 @@ type timersSchedulesCommand struct {
 func (timersSchedulesCommand) Help() string {
 	return `Programs create schedules with Repeat or RelayConfig.Jobs. The column "zone" shows the time zone of the cron expression, but the
 next runs are shown in this machine's zone. A schedule is active, paused, overdue (a run has been due for over a minute) or
-unreadable (this command does not understand it).
+unreadable (this command does not understand it). The column "kind" marks the schedules from RelayConfig.Jobs, if there are any.
 
 Examples:
   ladder timers schedules
@@ -108,6 +108,7 @@ func printSchedules(out io.Writer, flags *ladderFlags, list iter.Seq[listedSched
 	columns := []column{
 		nameColumn("destination", 0),
 		{title: "key", minWidth: 20},
+		{title: "kind", minor: 2, isOptional: true},
 		{title: "cron", minor: 1, minWidth: 16, isPreview: true},
 		{title: "zone", minor: 2},
 		{title: "skip late", minor: 4},
@@ -157,7 +158,11 @@ func (s listedSchedule) tableRow() []any {
 	} else if s.Overdue || s.Error != "" {
 		state.style = bad
 	}
-	return []any{s.Destination, s.Key, s.Cron, s.Zone, skipLate, state, next, when, then, errorCell(s.Error)}
+	kind := cell{}
+	if s.Job {
+		kind.text = "job"
+	}
+	return []any{s.Destination, s.Key, kind, s.Cron, s.Zone, skipLate, state, next, when, then, errorCell(s.Error)}
 }
 
 // printSchedulesHint tells the user if recurring schedules also match the selection, because the
@@ -285,7 +290,7 @@ func (c *timersEndCommand) Run(ctx context.Context, flags *ladderFlags, stdio st
 	}
 	hint := recreatedHint
 	if isJob {
-		hint = "The job will return."
+		hint = "The job will return while a relay has it in its list."
 		fmt.Fprintln(stdio.err, "This schedule is a job. It returns within a minute while a relay has it in RelayConfig.Jobs.")
 		fmt.Fprintf(stdio.err, "To stop its runs, pause it instead: %s.\n", commandline.For("timers pause", c.Destination, c.Key))
 	}
