@@ -40,6 +40,7 @@ func TestFindingsAskForMigrateIfSchedulesWait(t *testing.T) {
 	s.operator = newSite(t, nil).operator
 	s.restart(s.pool)
 	s.repeat(destination, "digest")
+	s.exec(`DROP VIEW ladder.timers_version_4; DROP TABLE ladder.recurring_jobs; DROP FUNCTION ladder.remember_deleted_jobs CASCADE`)
 	s.exec(`DROP VIEW ladder.timers_version_3; ALTER TABLE ladder.recurring DROP span_from, DROP span_for`)
 	for _, path := range []string{"", "findings"} {
 		_, page := s.ask(http.MethodGet, path, nil)

@@ -205,6 +205,7 @@ func TestStatusAsksForMigrate(t *testing.T) {
 	require.Zero(t, do("declare").code)
 	assert.NotContains(t, do("status").out, "outdated")
 	s.repeat("reminders", "yearly")
+	s.exec(`DROP VIEW ladder.timers_version_4; DROP TABLE ladder.recurring_jobs; DROP FUNCTION ladder.remember_deleted_jobs CASCADE`)
 	s.exec(`DROP VIEW ladder.timers_version_3; ALTER TABLE ladder.recurring DROP span_from, DROP span_for`)
 	status := do("status")
 	assert.Equal(t, 1, status.code)
