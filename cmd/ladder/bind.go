@@ -12,6 +12,7 @@ import (
 type bindArguments struct {
 	Queue        string   `arg:"" help:"The queue. It must exist before you bind it."`
 	Destinations []string `arg:"" help:"The destinations whose messages it gets."`
+	ignoredYesFlag
 }
 
 type bindCommand struct{ bindArguments }

@@ -6,7 +6,7 @@ import (
 	"fmt"
 )
 
-type cleanCommand struct{}
+type cleanCommand struct{ ignoredYesFlag }
 
 func (cleanCommand) Help() string {
 	return `Deletes what is left of queues that no longer exist, such as the temporary queues of stopped pods: their entry queues, their

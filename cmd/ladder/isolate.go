@@ -14,6 +14,7 @@ type isolateCommand struct {
 	Force  bool     `xor:"how" help:"Isolate the queue whatever consumers it has. They must never bind the queue to the ladder."`
 	Undo   bool     `xor:"how" help:"End the isolation: undelayed messages go straight to the queues again."`
 	noteFlag
+	ignoredYesFlag
 }
 
 func (isolateCommand) Help() string {

@@ -236,7 +236,10 @@ func (c *timersRunCommand) Run(ctx context.Context, flags *ladderFlags, stdio st
 	return c.apply(ctx, flags, stdio, "run schedule", (*timer.Timers).RunNow, "An extra run is due now, and a relay will send it. The regular runs stay as they are.")
 }
 
-type timersPauseCommand struct{ scheduleArguments }
+type timersPauseCommand struct {
+	scheduleArguments
+	ignoredYesFlag
+}
 
 func (timersPauseCommand) Help() string {
 	return `The pause lasts until "ladder timers resume", even if a program calls Repeat. Runs that are already on their way still arrive.
@@ -250,7 +253,10 @@ func (c *timersPauseCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 	return c.apply(ctx, flags, stdio, "pause schedule", (*timer.Timers).PauseRepeat, `The schedule is paused until "ladder timers resume". Runs that are already on their way still arrive.`)
 }
 
-type timersResumeCommand struct{ scheduleArguments }
+type timersResumeCommand struct {
+	scheduleArguments
+	ignoredYesFlag
+}
 
 const missedRunsHint = "If it has missed runs, one run comes at once for all of them, unless SkipLate drops it."
 

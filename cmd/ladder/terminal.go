@@ -109,8 +109,8 @@ func startProgress(out io.Writer, verb string) (show func(done int), end func())
 	}, func() {}
 }
 
-// ignoredYesFlag adds --yes to a command that changes messages without a prompt, so that a script
-// can pass the flag to all commands that change messages.
+// ignoredYesFlag adds --yes to a command that changes something without a prompt, so that a script
+// can pass the flag to all commands that change something.
 type ignoredYesFlag struct {
 	Yes bool `help:"Has no effect, because this command asks for no confirmation."`
 }

@@ -9,11 +9,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestCommandsThatChangeMessagesAcceptYes(t *testing.T) {
+func TestCommandsThatChangeSomethingAcceptYes(t *testing.T) {
 	t.Parallel()
 	changeNone := []string{
 		"status", "inspect", "find", "list", "show", "count", "holds", "history", "actions", "schedules", "ui", "verify", "canary", "explain",
-		"pause", "resume", "declare", "bind", "unbind", "isolate", "clean",
 		"definitions", "permissions", "alerts", "dashboard", "completion", "version", "help",
 	}
 	parser, err := kong.New(new(commandLine))
