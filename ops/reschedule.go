@@ -165,7 +165,7 @@ func (r *rescheduler) republishLevels(ctx context.Context, s *session.Session) e
 func (r *rescheduler) reportMissed(transit *reader.Transit) {
 	gone := transit.Initial - r.result.Done - r.result.Kept
 	if gone > 0 && r.mode.isScan() {
-		line := fmt.Sprintf("not seen: at least %d of the %d messages that waited at the start", gone, transit.Initial)
+		line := fmt.Sprintf("not seen: at least %d of the %d messages that waited at the start, which fell due or were taken meanwhile", gone, transit.Initial)
 		r.result.Unseen = append(r.result.Unseen, line)
 	}
 	if !transit.Unfinished {

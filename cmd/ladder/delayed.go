@@ -160,7 +160,7 @@ func (c *delayedScanCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(stdio.err, "Found %d of %s.\n", found, pluralize(result.Done+result.Kept, "waiting message"))
+	fmt.Fprintf(stdio.err, "The scan has finished, and has found %s among %d that were waiting.\n", pluralize(found, "message"), result.Done+result.Kept)
 	reportOmittedRows(stdio.err, max(found-limit, 0), "more message")
 	lines := result.Unseen
 	for _, failure := range selection.withSearchErrors(result).Errors {
@@ -203,22 +203,31 @@ func (c *delayedStopCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 		end()
 		selection.reportMisses(stdio.err, err)
 		selection.reportUnmatchedIDs(stdio.err, err)
-		defer adviseAfterStop(ctx, stdio.err, o, result, err)
+		reported := selection.withSearchErrors(result)
+		defer adviseAfterStop(ctx, stdio.err, o, reported, err)
 		defer adviseOnInsideNumbers(stdio.err, result)
-		return reportResult(stdio, flags, "stopped", selection.withSearchErrors(result), err)
+		return reportResult(stdio, flags, "stopped", reported, err)
 	})
 }
 
+// adviseAfterStop says whether the operator has to repeat the stop, and how to undo it.
 func adviseAfterStop(ctx context.Context, out io.Writer, o *ops.Operator, result ops.Result, err error) {
-	if err != nil && result.Done+result.Kept > 0 {
+	switch {
+	case err != nil && result.Done+result.Kept > 0:
 		printProse(out, "The command has not finished, so matching messages may still wait. Run it again.")
+	case err != nil:
+	case result.Done > 0:
+		printProse(out, commandline.Complete(describeStopped(ctx, o, result.Done), o.Ladder()))
+		printProse(out, "A stop can miss messages that are retried meanwhile, so repeat it until it stops nothing.")
+	case len(result.Errors) == 0:
+		printProse(out, "The stop has finished without a match, so you need not repeat it. No stop can reach messages that are already due.")
 	}
-	if err != nil || result.Done == 0 {
-		return
+}
+
+// describeStopped says where to look after a stop of n messages.
+func describeStopped(ctx context.Context, o *ops.Operator, n int) string {
+	if total, _, _ := o.CountStopped(ctx); total > int64(n) {
+		return fmt.Sprintf("With those of earlier stops, %d messages are stopped. Before a replay, check its filter with `ladder stopped list`.", total)
 	}
-	advice := "See `ladder stopped list`. To undo this, run `ladder stopped replay`."
-	if total, _, _ := o.CountStopped(ctx); total > int64(result.Done) {
-		advice = fmt.Sprintf("With those of earlier stops, %d messages are stopped. Before a replay, check its filter with `ladder stopped list`.", total)
-	}
-	printProse(out, commandline.Complete(advice, o.Ladder()))
+	return "See `ladder stopped list`. To undo this, run `ladder stopped replay`."
 }

@@ -38,9 +38,11 @@ func TestStopWrongReminders(t *testing.T) {
 	r = do("delayed scan --yes")
 	assert.Regexp(t, `\nreminder +3 .*\ninvoice +1 `, r.out)
 	assert.Contains(t, r.err, "fell due")
+	assert.Contains(t, do("delayed scan --yes --search order-18").err, "The scan has finished, and has found 1 message among 4 that were waiting.")
+	assert.Contains(t, do("delayed stop --yes --search order-20").err, "you need not repeat it")
 	assert.Equal(t, []string{"reminder", "invoice"}, csvColumn(t, do("delayed scan --yes --search ORDER-17 -o csv"), "destination"))
 	assert.Contains(t, do("delayed stop --yes --destination reminder --sent-since 2h --rate 100 --note ticket").out, "stopped 3, kept 1\n")
-	assert.Contains(t, do("delayed stop --yes --all").err, "earlier stops, 4 messages")
+	assert.Regexp(t, `(?s)earlier stops, 4 messages.*until it stops nothing`, do("delayed stop --yes --all").err)
 	do("stopped replay --destination invoice")
 	assert.Len(t, decoded[delayedJSON](t, do("stopped list -o json")), 3)
 	assert.Contains(t, do("stopped list --destination remindr").err, `Did you mean "reminder"?`)
@@ -74,6 +76,7 @@ func TestStopBesideAReplayFailsOnlyIfItStopsNothing(t *testing.T) {
 	r := command(t, append(flags, "delayed", "stop", "--yes", "--all")...)
 	assert.Equal(t, exitNegative, r.code)
 	assert.Regexp(t, `(?s)^stopped 0, kept 0\n.*`+warning, r.out)
+	assert.NotContains(t, r.err, "need not repeat")
 }
 
 func TestFaultLongRecipeForWrongRemindersSparesCorrectOnes(t *testing.T) {
