@@ -23,16 +23,19 @@ func TestBindingWithoutTheAPIGivesAQueueItsEntryQueue(t *testing.T) {
 	assert.Empty(t, do("verify").out)
 }
 
-func TestInspectSaysHowToUnbindAQueueWithoutConsumers(t *testing.T) {
+func TestQueueWithoutConsumersLeadsToTheRecipeForRenaming(t *testing.T) {
 	t.Parallel()
 	s := newJournalFixture(t, "--queue-type=quorum")
 	s.do("declare --consumer mailer=mail --consumer notifier=digest")
 	s.do("publish mail 0s --body x")
 	const unbind = "unbind mailer ladder-retry.mailer mail"
-	assert.Contains(t, s.awaitOutput("inspect", "mailer stands still").out, "unbind`")
+	const recipe = "docs/changes.md#rename-a-queue"
+	assert.Contains(t, s.awaitOutput("inspect", "mailer stands still").out, recipe)
+	assert.Contains(t, s.awaitOutput("status", "mailer stands still").out, recipe)
 	assert.Empty(t, s.do("verify").out)
 	assert.Contains(t, s.do(unbind).err, "a running consumer binds")
-	assert.NotContains(t, s.do("inspect").out, "unbind")
+	assert.Contains(t, s.do("inspect").out, recipe, "the unbound queue can still hold retries")
+	assert.NotContains(t, s.do("status notifier").out, recipe)
 }
 
 func TestUnbindNamesADestinationThatWasNotBound(t *testing.T) {

@@ -58,7 +58,7 @@ func TestStatusShowsProblemsBeforeHealthyQueues(t *testing.T) {
 
 func TestStatusGivesTheRestOfTheScreenToQueuesAndReasons(t *testing.T) {
 	t.Parallel()
-	text := printStatusOn(t, statusWithProblems(t, 4), 80, 24)
+	text := printStatusOn(t, statusWithProblems(t, 4), 80, 25)
 	assert.Equal(t, 4, strings.Count(text, "\n! "))
 	assert.Equal(t, 4, strings.Count(text, " no consumer  "), "rows of the table")
 	assert.Contains(t, text, "503 Service Unavailable")
