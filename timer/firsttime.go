@@ -72,7 +72,7 @@ func (p postgres) MarkHandled(ctx context.Context, tx DB, queue, id string) (boo
 	switch {
 	case sqlState(err) == moreThanOneRow:
 		return false, ladder.Unavailable(fmt.Errorf("ladder: table %s has no primary key, so FirstTime can't recognize duplicates: "+
-			"if no restore of the database is running, repair the table as docs/backups.md describes", p.inSchema("ladder.handled")))
+			"if no restore of the database is running, repair the table as docs/reference/database.md#repair-the-table-of-firsttime describes", p.inSchema("ladder.handled")))
 	case err != nil:
 		return false, err
 	case !same:
