@@ -14,9 +14,8 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// docs: begin
-
-// endAfter reports whether a run was due after end, and if so, ends its schedule.
+// endAfter reports whether a run was due after end, and if so, ends its schedule. It follows
+// "End a schedule after a date" in docs/reference/schedules.md.
 func endAfter(ctx context.Context, timers *timer.Timers, db timer.DB, d *ladder.Delivery, end time.Time) (bool, error) {
 	if due, _ := timer.DueTime(d); !due.After(end) {
 		return false, nil
@@ -25,8 +24,6 @@ func endAfter(ctx context.Context, timers *timer.Timers, db timer.DB, d *ladder.
 	_, err := timers.EndRepeat(ctx, db, d.Destination, key)
 	return true, err
 }
-
-// docs: end
 
 // Each run fails once, so the run that ends the schedule is a retry.
 func TestAScheduleEndsAfterItsDate(t *testing.T) {

@@ -2,7 +2,6 @@ package timers
 
 import (
 	"context"
-	"errors"
 	"testing"
 	"time"
 
@@ -18,12 +17,16 @@ import (
 // docs: begin
 
 // daily handles the runs of the schedule "0 6 * * *". It reports on each day that has ended.
-// A retry or an extra run can call report again with the same date.
+// It can call report again with the same date, as in a retry.
 func daily(report func(ctx context.Context, date string) error) ladder.Handler {
 	return func(ctx context.Context, d *ladder.Delivery) error {
 		from, until, ok := timer.Span(d)
-		if !ok {
-			return ladder.Permanent(errors.New("the message is not a run"))
+		if !ok { // not a run, but a message that names a day
+			date := string(d.Body)
+			if _, err := time.Parse(time.DateOnly, date); err != nil {
+				return ladder.Permanent(err)
+			}
+			return report(ctx, date)
 		}
 		// Count the days in UTC, because a local clock can skip midnight.
 		first := time.Date(from.Year(), from.Month(), from.Day(), 0, 0, 0, 0, time.UTC)
@@ -94,6 +97,26 @@ func TestAnExtraRunReportsOnYesterdayAgain(t *testing.T) {
 		require.True(t, found)
 		b.Advance(24 * time.Hour)
 		assert.Equal(t, []string{"1999-12-31", "1999-12-31", "2000-01-01"}, dates)
+	})
+}
+
+func TestAMessageWithADateReportsOnThatDay(t *testing.T) {
+	t.Parallel()
+	inMemory(t, func(t *testing.T, b *laddertest.Broker, timers *timer.Timers) {
+		t.Helper()
+		var dates []string
+		config := ladder.ConsumerConfig{Queue: "reports", Destinations: []string{"report"}}
+		b.Consume(config, daily(func(_ context.Context, date string) error {
+			dates = append(dates, date)
+			return nil
+		}))
+		_, err := timers.Repeat(t.Context(), nil, timer.Recurring{Destination: "report", Key: "sales", Cron: "0 6 * * *"})
+		require.NoError(t, err)
+
+		_, err = timers.Schedule(t.Context(), nil, timer.Timer{Destination: "report", Body: []byte("1999-12-24")})
+		require.NoError(t, err)
+		b.Advance(24 * time.Hour)
+		assert.Equal(t, []string{"1999-12-24", "1999-12-31"}, dates)
 	})
 }
 
