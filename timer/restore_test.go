@@ -19,7 +19,7 @@ import (
 // The repair also removes a duplicate that a handler commits while the repair waits for its lock.
 func TestGuideRepairsHandled(t *testing.T) {
 	t.Parallel()
-	repair := statementsOfBackupGuide(t, "Repair the table of FirstTime")
+	repair := statementsOfManual(t, "reference/database.md", "Repair the table of FirstTime")
 	s := newSite(t)
 	s.run(`ALTER TABLE ladder.handled DROP CONSTRAINT handled_pkey;
 		INSERT INTO ladder.handled VALUES ('mailer', 'a', '2020-01-02'), ('mailer', 'a', '2020-01-03'),
@@ -50,7 +50,7 @@ func TestGuideRemovesTimersThatAreInTheOutbox(t *testing.T) {
 	s.run(`INSERT INTO ladder.timers SELECT destination, key, due, message_id, content_type, headers, body FROM ladder.outbox`)
 	s.schedule(timer.Timer{Destination: "mail", Key: "waiting"})
 
-	s.run(statementsOfBackupGuide(t, "Restore"))
+	s.run(statementsOfManual(t, "reference/database.md", "Rows that you edit by hand"))
 
 	require.Equal(t, "waiting", s.ask(s.pool, `SELECT key FROM ladder.timers`))
 	require.Equal(t, "claimed", s.ask(s.pool, `SELECT key FROM ladder.outbox`))
@@ -83,7 +83,7 @@ func TestGuideErasesOneCustomer(t *testing.T) {
 	const statistics = `(SELECT * FROM pg_stats WHERE schemaname = 'ladder')`
 	require.NotEqual(t, "0", mentioning(statistics, erased))
 
-	s.run(statementsOfBackupGuide(t, "Erase a customer"))
+	s.run(statementsOfManual(t, "backups.md", "Erase a customer"))
 
 	for table, rowsOfEach := range map[string]string{"recurring": "4", "timers": "4", "outbox": "4", "handled": "1"} {
 		require.Equal(t, "0", mentioning("ladder."+table, erased), table)
@@ -120,10 +120,10 @@ func TestRunAfterARestoreHasAHandledDueTimeAndALongerSpan(t *testing.T) {
 	}
 }
 
-// statementsOfBackupGuide returns the SQL in a section of docs/backups.md, as one script.
-func statementsOfBackupGuide(tb testing.TB, heading string) string {
+// statementsOfManual returns the SQL in a section of a page in docs, as one script.
+func statementsOfManual(tb testing.TB, page, heading string) string {
 	tb.Helper()
-	guide, err := os.ReadFile("../docs/backups.md")
+	guide, err := os.ReadFile("../docs/" + page)
 	require.NoError(tb, err)
 	_, section, found := strings.Cut(string(guide), "\n## "+heading+"\n")
 	require.True(tb, found, heading)
