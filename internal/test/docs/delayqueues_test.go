@@ -20,7 +20,7 @@ import (
 
 // The code, the steps and the traps of docs/delay-queues.md.
 
-// docs: begin
+// later is the function that the page replaces.
 func later(ch *amqp.Channel, exchange, key string, delay time.Duration, msg amqp.Publishing) error {
 	queue := fmt.Sprintf("delay.%s.%s", key, delay)
 	_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{
@@ -31,8 +31,6 @@ func later(ch *amqp.Channel, exchange, key string, delay time.Duration, msg amqp
 	}
 	return ch.Publish("", queue, false, false, msg)
 }
-
-// docs: end
 
 type sendFunc func(delay time.Duration, msg amqp.Publishing) error
 
