@@ -29,6 +29,9 @@ type Publisher struct {
 // NewPublisher returns a publisher. Configuration and errors are those of [ladder.NewPublisher].
 // Create a publisher for each handler of a Router, because the Router closes the publisher when the
 // handler stops. Publishers with the same config.Connection share one AMQP connection.
+//
+// If config.Exchange is set, messages go to that exchange, with the topic as their routing key. A
+// [Subscriber] does not bind its queue to that exchange.
 func NewPublisher(l *ladder.Ladder, config ladder.PublisherConfig) (*Publisher, error) {
 	publisher, err := ladder.NewPublisher(l, config)
 	if err != nil {

@@ -41,7 +41,12 @@ type Subscriber struct {
 //   - ShutdownTimeout: ten seconds. When a subscription ends, running handlers get four fifths of
 //     this timeout to finish. Then their contexts end, and unsettled messages go back to the queue.
 //
-// A RateLimit applies to each topic separately, for all subscribers of the group together.
+// A RateLimit applies to each topic separately, for all subscribers of the group together. If
+// handlers take under a millisecond, a Prefetch of 20 makes a subscription faster.
+//
+// If Key is set, [ladder.Unavailable] holds back only that customer key, in each topic separately.
+// The function finds a message's metadata in the delivery's Headers. Raise Concurrency and add
+// middleware.Timeout, or one call that hangs delays all keys.
 //
 // Queue, Destinations and HandlerTimeout must be empty. The topic determines the queue and the
 // destination. For a timeout, use middleware.Timeout. An error wraps [ladder.ErrInvalidConfig].

@@ -16,7 +16,7 @@ import (
 	"github.com/rabbitladder/ladder/middleware"
 )
 
-// The code of docs/interop.md, in the order in which it stands there.
+// The code and the steps of docs/interop.md, in the order in which they stand there.
 
 func publishToNServiceBus(ctx context.Context, url string) error {
 	// docs: begin
@@ -34,16 +34,13 @@ func publishToNServiceBus(ctx context.Context, url string) error {
 }
 
 func beAnEndpoint(ch *amqp.Channel) error {
-	// docs: begin
 	if err := ch.ExchangeDeclare("shop", "fanout", true, false, false, false, nil); err != nil {
 		return err
 	}
 	return ch.QueueBind("shop", "", "shop", false, nil)
-	// docs: end
 }
 
 func consumeFromCelery(ctx context.Context, url string, handler ladder.Handler) error {
-	// docs: begin
 	l, err := ladder.Celery(ladder.CeleryConfig{})
 	if err != nil {
 		return err
@@ -57,7 +54,6 @@ func consumeFromCelery(ctx context.Context, url string, handler ladder.Handler) 
 		return err
 	}
 	return consumer.Run(ctx, middleware.AwaitDue(handler))
-	// docs: end
 }
 
 func TestInteropCode(t *testing.T) {
