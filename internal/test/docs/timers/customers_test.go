@@ -24,11 +24,9 @@ func publishEvent(ctx context.Context, publisher *ladder.Publisher, customer str
 }
 
 func storeEvent(ctx context.Context, timers *timer.Timers, tx timer.DB, customer string, event []byte) error {
-	// docs: begin
 	_, err := timers.Schedule(ctx, tx, timer.Timer{
 		Destination: "webhook", Headers: map[string]string{"customer": customer}, Body: event,
 	})
-	// docs: end
 	return err
 }
 
