@@ -24,8 +24,7 @@ import (
 	"github.com/rabbitladder/ladder/laddertest"
 )
 
-// docs: begin
-
+// newClient returns the client of the example of ladderhttp.Do, to which the cookbook links.
 func newClient() *http.Client {
 	transport := &http.Transport{
 		DialContext:         (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
@@ -38,6 +37,8 @@ func newClient() *http.Client {
 	}
 	return &http.Client{Transport: transport, Timeout: 10 * time.Second}
 }
+
+// docs: begin
 
 func postTo(client *http.Client, url string) ladder.Handler {
 	return func(ctx context.Context, d *ladder.Delivery) error {

@@ -89,6 +89,14 @@ func TestLoginPageBehindARetryingClientAcknowledgesNothing(t *testing.T) {
 	}
 }
 
+// A 307 keeps the method, so Do can't tell that the client has followed it. The cookbook warns of that.
+func TestRetryingClientFollowsA307(t *testing.T) {
+	t.Parallel()
+	login := serve(t, answer(http.StatusOK, "text/html", "Log in"))
+	api := serve(t, http.RedirectHandler(login, http.StatusTemporaryRedirect).ServeHTTP)
+	require.NoError(t, do(t, retrying(new(http.Client)), http.MethodPost, api))
+}
+
 // This is why the cookbook asks for a client that does not retry.
 func TestRetryingClientTurnsA500IntoAnOutage(t *testing.T) {
 	t.Parallel()
