@@ -58,9 +58,15 @@ func (s *site) bind(t *testing.T, queue, pattern string) {
 // take waits for the next message of a queue, and removes it.
 func (s *site) take(t *testing.T, queue string) amqp.Delivery {
 	t.Helper()
+	return s.get(t, queue, true)
+}
+
+// get waits for the next message of a queue.
+func (s *site) get(t *testing.T, queue string, autoAck bool) amqp.Delivery {
+	t.Helper()
 	var message amqp.Delivery
 	require.True(t, testwait.Poll(testwait.Limit, func() bool {
-		got, found, err := s.ch.Get(queue, true)
+		got, found, err := s.ch.Get(queue, autoAck)
 		require.NoError(t, err)
 		message = got
 		return found
