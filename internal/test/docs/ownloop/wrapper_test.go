@@ -15,8 +15,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 )
 
+// wrapped follows "Bind through a wrapper".
 func wrapped(ctx context.Context, l *ladder.Ladder, publisher *ladder.Publisher, url string, conn *rabbitmq.Conn) (*rabbitmq.Consumer, error) {
-	// docs: begin
 	own, err := amqp.Dial(url) // only for binding
 	if err != nil {
 		return nil, err
@@ -36,7 +36,6 @@ func wrapped(ctx context.Context, l *ladder.Ladder, publisher *ladder.Publisher,
 		return nil, err
 	}
 	return rabbitmq.NewConsumer(conn, "billing", rabbitmq.WithConsumerOptionsQueueDurable)
-	// docs: end
 }
 
 // TestWrapper begins on an empty virtual host.
