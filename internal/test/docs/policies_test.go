@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -18,17 +19,24 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
+// documentedPolicy returns the policy of "A policy for all queues".
+func documentedPolicy(t *testing.T) brokertest.Policy {
+	t.Helper()
+	command := regexp.MustCompile(`set_policy -p VHOST --apply-to (\w+) limits '(.+?)' '(.+?)'`).FindStringSubmatch(read(t, "docs/production.md"))
+	require.NotNil(t, command)
+	policy := brokertest.Policy{ApplyTo: command[1], Pattern: command[2]}
+	require.NoError(t, json.Unmarshal([]byte(command[3]), &policy.Definition))
+	return policy
+}
+
 func TestPolicyForAllQueuesSparesOurs(t *testing.T) {
 	t.Parallel()
-	command := regexp.MustCompile(`set_policy -p VHOST --apply-to (\w+) (limits) '(.+?)' '(.+?)'`).FindStringSubmatch(read(t, "docs/reference/broker.md"))
-	require.NotNil(t, command)
-	policy := brokertest.Policy{ApplyTo: command[1], Pattern: command[3]}
-	require.NoError(t, json.Unmarshal([]byte(command[4]), &policy.Definition))
+	policy := documentedPolicy(t)
 	broker := brokertest.For(t).Broker
 	url := brokertest.VHost(t)
 	vhost := fixture.VHostOf(t, url)
 	ctx := fixture.Unhurried(t)
-	require.NoError(t, broker.SetPolicy(ctx, vhost, command[2], policy))
+	require.NoError(t, broker.SetPolicy(ctx, vhost, "limits", policy))
 
 	l := fixture.MustLadder(t, ladder.Config{Levels: 2, Unit: time.Hour, Journal: true})
 	o, err := ops.New(ops.Config{Ladder: l, Connection: fixture.Patient(url), ManagementURL: broker.ManagementURL()})
@@ -58,5 +66,48 @@ func TestPolicyForAllQueuesSparesOurs(t *testing.T) {
 			}
 		}
 		assert.Equal(c, []string{"mailer"}, limited)
+	}, testwait.Limit, 200*time.Millisecond)
+}
+
+func TestPolicyForAllQueuesLetsDelayedMessagesWait(t *testing.T) {
+	t.Parallel()
+	const limit = 3
+	const sent = 10
+	policy := documentedPolicy(t)
+	require.Contains(t, policy.Definition, "max-length")
+	policy.Definition["max-length"] = limit
+	broker := brokertest.For(t).Broker
+	url := brokertest.VHost(t)
+	vhost := fixture.VHostOf(t, url)
+	ctx := fixture.Unhurried(t)
+	require.NoError(t, broker.SetPolicy(ctx, vhost, "limits", policy))
+
+	l := fixture.MustLadder(t, ladder.Config{Levels: 2})
+	fixture.DeclareBound(t, fixture.Declare(t, l, url), l, "mailer", "mail")
+	publisher := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(url)})
+	for range sent {
+		require.NoError(t, publisher.PublishDelayed(ctx, "mail", 2*time.Second, amqp.Publishing{}))
+	}
+
+	api, err := management.New(management.Config{URL: broker.ManagementURL(), Timeout: testwait.Limit})
+	require.NoError(t, err)
+	defer api.Close()
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		queues, err := api.Queues(ctx, vhost, ".")
+		require.NoError(c, err)
+		var arrived, waiting *int64
+		for _, q := range queues {
+			switch q.Name {
+			case "mailer":
+				arrived = q.Messages
+			case l.EntryQueue("mailer"):
+				waiting = q.DeadLettering
+			}
+		}
+		require.NotNil(c, arrived)
+		require.NotNil(c, waiting)
+		assert.GreaterOrEqual(c, *arrived, int64(limit))
+		assert.Equal(c, int64(sent), *arrived+*waiting)
+		assert.Positive(c, *waiting)
 	}, testwait.Limit, 200*time.Millisecond)
 }
