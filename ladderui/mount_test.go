@@ -3,26 +3,32 @@ package ladderui_test
 import (
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"testing"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/ladderui"
+	"github.com/rabbitladder/ladder/ops"
 )
 
 // The code of docs/page.md.
 func TestThePageBehindALogin(t *testing.T) {
 	t.Parallel()
-	operator := unreachable(t, ladder.Config{})
-	role := func(r *http.Request) string { return r.Header.Get("Role") }
-	isOnCall := func(r *http.Request) bool { return role(r) == "on call" }
-	isStaff := func(r *http.Request) bool { return role(r) == "staff" || isOnCall(r) }
+	a := newAudit(t, newSite(t, nil), func(*ladderui.Config) {})
+	database := newTimerSite(t)
+	database.schedule(destination, "trial:42")
+	operator, timers, pool := a.operator, database.timers, database.pool
+	userName := func(r *http.Request) string { return r.Header.Get("User") }
+	isOnCall := func(r *http.Request) bool { return userName(r) == "ann" }
+	isStaff := func(r *http.Request) bool { return userName(r) == "bob" || isOnCall(r) }
 	requireLogin := func(page http.Handler) http.Handler {
 		t.Cleanup(func() { ladderui.Stop(page) })
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if role(r) == "" {
+			if userName(r) == "" {
 				http.Redirect(w, r, "/login", http.StatusSeeOther)
 				return
 			}
@@ -32,7 +38,14 @@ func TestThePageBehindALogin(t *testing.T) {
 	mux := http.NewServeMux()
 	mount := func() error {
 		// docs: begin
-		page, err := ladderui.New(ladderui.Config{Operator: operator, Authorize: isStaff, MayChange: isOnCall})
+		page, err := ladderui.New(ladderui.Config{
+			Operator:  operator,
+			Authorize: isStaff,
+			MayChange: isOnCall,
+			User:      userName, // a func(*http.Request) string
+			Timers:    timers,   // from timer.New
+			Database:  pool,     // a *pgxpool.Pool
+		})
 		if err != nil {
 			return err
 		}
@@ -42,19 +55,33 @@ func TestThePageBehindALogin(t *testing.T) {
 	}
 	require.NoError(t, mount())
 
-	answerTo := func(who string) *httptest.ResponseRecorder {
-		request := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/admin/ladder/explain", nil)
-		request.Header.Set("Role", who)
+	answerTo := func(who, path string) *httptest.ResponseRecorder {
+		request := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/admin/ladder/"+path, nil)
+		request.Header.Set("User", who)
 		answer := httptest.NewRecorder()
 		mux.ServeHTTP(answer, request)
 		return answer
 	}
-	assert.Equal(t, http.StatusSeeOther, answerTo("").Code)
-	assert.Equal(t, http.StatusForbidden, answerTo("customer").Code)
-	assert.Contains(t, answerTo("staff").Body.String(), "read-only")
-	onCall := answerTo("on call")
+	assert.Equal(t, http.StatusSeeOther, answerTo("", "explain").Code)
+	assert.Equal(t, http.StatusForbidden, answerTo("customer", "explain").Code)
+	assert.Contains(t, answerTo("bob", "explain").Body.String(), "read-only")
+	onCall := answerTo("ann", "explain")
 	assert.Equal(t, http.StatusOK, onCall.Code)
 	assert.NotContains(t, onCall.Body.String(), "read-only")
+	assert.Contains(t, answerTo("bob", "timers").Body.String(), "trial:42")
+
+	a.store(queue, 1, func(int, *amqp.Publishing) {})
+	a.until(func(r *ops.Report) bool { return len(r.FailedQueues) == 1 })
+	const list = "messages?queue=mailer.failed"
+	key := a.find(list, `name="id" value="([^"]*)"`)[0]
+	a.server = httptest.NewServer(mux)
+	t.Cleanup(a.server.Close)
+	a.click(list, doing("replay "+key), ops.ActionReplay, 1, "1 message: id-0")
+	journal, err := a.journal.Read(t.Context())
+	require.NoError(t, err)
+	history := slices.Collect(journal.History(ops.Query{}))
+	require.Len(t, history, 1)
+	assert.Equal(t, "ann", history[0].By)
 }
 
 // nginx should buffer a download, because a slow reader would otherwise keep the queue's messages
