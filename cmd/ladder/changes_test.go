@@ -158,6 +158,45 @@ func TestFaultLongChangeRenamesAQueue(t *testing.T) {
 	})
 }
 
+// The old queue has a backlog and retries that exist nowhere else, among copies of the new queue's
+// messages.
+func TestFaultLongChangeRepairsAHastyRename(t *testing.T) {
+	t.Parallel()
+	withAndWithoutIsolation(t, longLadder, func(s *changingService) {
+		const each = 10
+		send := func(attempts ...int) (bodies []string) {
+			for range each {
+				body := s.expect("reminder", attempts...)
+				require.NoError(s, s.publisher.Publish(s.Context(), "reminder", amqp.Publishing{Body: body}))
+				bodies = append(bodies, string(body))
+			}
+			return bodies
+		}
+		config := mailerOf("reminder")
+		config.Retry = ladder.FixedSteps{2 * time.Second}
+		stop := s.replica(config)
+		s.failOne(1, 1)
+		s.retryMuchLater()
+		retried := send(1, 2)
+		s.awaitCalls(retried, 1)
+		stop()
+		send(1, 2) // the backlog
+
+		s.replica(ladder.ConsumerConfig{Queue: "notifier", Destinations: []string{"reminder"}})
+		copied := send(1, 2, 1) // the last attempt is that of the copy in the old queue
+		s.awaitCalls(copied, 2)
+		s.awaitLength("mailer", 2*each)
+
+		s.emptyAndDelete(0)
+		block := s.recipe("Rename a queue")[0]
+		s.follow(block)
+		send(1, 2)
+		s.hurry("notifier")
+		s.awaitAll(regexp.MustCompile(`.* parking replay .*\n`).FindAllString(block, -1)...)
+		s.do("verify", "--no-warnings")
+	})
+}
+
 func TestFaultLongChangeRetiresAQueue(t *testing.T) {
 	t.Parallel()
 	withAndWithoutIsolation(t, shortLadder, func(s *changingService) {

@@ -222,6 +222,16 @@ func (s *changingService) awaitTraffic() {
 	eventually(s.T, func() bool { return seen() >= before+8 })
 }
 
+// awaitCalls waits until the handler has been called at least so often for each of the bodies.
+func (s *changingService) awaitCalls(bodies []string, least int) {
+	s.Helper()
+	eventually(s.T, func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return !slices.ContainsFunc(bodies, func(body string) bool { return len(s.got[body]) < least })
+	})
+}
+
 func (s *changingService) length(ch *amqp.Channel, queue string) int {
 	s.Helper()
 	q, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
