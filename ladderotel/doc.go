@@ -85,7 +85,7 @@
 // Each attempt to handle the message is a span of kind consumer, with a link to the publish. The
 // attempt starts a new trace, so that no trace stays open during a delay of days. Retries keep the
 // headers, so all attempts link to the same publish. OpenTelemetry's samplers ignore links, so
-// docs/observability.md has a sampler that records an attempt whenever its publish is recorded.
+// docs/reference/metrics.md has a sampler that records an attempt whenever its publish is recorded.
 //
 // In the span of a publish to an exchange of yours, messaging.destination.name is that exchange.
 // The routing key is in messaging.rabbitmq.destination.routing_key, unless it is empty.
