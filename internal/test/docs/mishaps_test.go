@@ -11,12 +11,8 @@ import (
 
 // testsOfMishaps has the tests of each mishap in docs/troubleshooting.md, in the same order.
 var testsOfMishaps = []string{
-	// Handlers fail, and there is no journal.
+	// Handlers fail.
 	"TestFailingHandlersAreNotWell",
-	// Handlers fail, and there is a journal.
-	"TestFailingHandlersAreNotWell",
-	// A handler calls Nack, and returns nil.
-	"TestNackFailsTheMessageIfTheHandlerReturnsNil TestStatusNamesMishaps",
 	// A provider is down.
 	"TestStatusNamesMishaps TestFaultLongAlertsFireAndStaySilent",
 	// One customer is down.
@@ -31,16 +27,12 @@ var testsOfMishaps = []string{
 	"TestFaultStatusNamesSlowConsumers TestLateMessageIsLogged TestFaultLongAlertsFireAndStaySilent",
 	// A queue stays paused.
 	"TestStatusNamesMishaps TestAlertsOfBacklogs",
-	// A queue is unbound while it has messages.
-	"TestUnboundQueueIsShown TestAlertsOfBacklogs TestFaultLongAlertsFireAndStaySilent",
 	// A destination is misspelled.
 	"TestStatusSaysWhoFailsAndWhy TestFaultLongAlertsFireAndStaySilent",
 	// Your exchange is deleted.
 	"TestStatusNamesMishaps TestExchangeDeletedAndDeclaredAgain TestFaultLongAlertsFireAndStaySilent",
 	// A queue is full, and rejects messages.
 	"TestStatusNamesMishaps TestFaultLongInspectAFullQueue TestAlertsOfEntries TestFaultLongAlertsFireAndStaySilent",
-	// Stopped messages are forgotten.
-	"TestStoppedMessagesAreNotWell TestAlertsOfStoppedMessages",
 	// A TTL policy matches the ladder.
 	"TestStatusNamesMishaps TestTTLPolicyIsLoggedAndShown",
 	// One of the ladder's queues is deleted.
@@ -61,10 +53,6 @@ var testsOfMishaps = []string{
 	"TestStatusNamesAnUnreachableAPI TestFaultSilentAPIIsNotBlamedOnADistantBroker",
 	// No relay runs.
 	"TestStatusNamesMishaps TestInspectChecksTimers TestFaultLongAlertsFireAndStaySilent",
-	// The broker refuses a timer for good.
-	"TestStatusNamesMishaps TestFaultLongAlertsFireAndStaySilent",
-	// A schedule stays paused.
-	"TestStatusNamesMishaps TestFaultLongAlertsFireAndStaySilent",
 }
 
 func TestMishapsHaveTestsAndQuoteTheProduct(t *testing.T) {
