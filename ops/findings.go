@@ -161,8 +161,8 @@ const (
 	// another destination, or retries of another queue. In one of Report.Exchanges or behind it, it
 	// is a topic binding that also matches the ladder's routing key, such as "*.*.#".
 	DestinationOverlap Code = "destination-overlap"
-	// DeadLetterKeyLost is a consumer's queue that has no dead-letter routing key, and whose
-	// dead-letter exchange cannot route the routing keys of retries.
+	// DeadLetterKeyLost is a bound queue that has no dead-letter routing key, and whose
+	// dead-letter exchange cannot route the keys that the ladder gives to its messages.
 	DeadLetterKeyLost Code = "dead-letter-key-lost"
 	// DeadLetterQueueMissing is a consumer's queue that dead-letters through the default exchange
 	// into a queue that does not exist.

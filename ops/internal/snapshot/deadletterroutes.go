@@ -11,7 +11,7 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// DeadLetterRoutes describes the consumers' queues that dead-letter messages without changing their
+// DeadLetterRoutes describes the bound queues that dead-letter messages without changing their
 // routing keys, and the dead-letter exchanges of these queues.
 type DeadLetterRoutes struct {
 	Queues    map[string]DeadLetteringQueue // by name
@@ -30,7 +30,7 @@ type DeadLetterExchange struct {
 	Bindings []management.Binding
 }
 
-// readDeadLetterRoutes fills s.DeadLetterRoutes for the queues that are bound for retries. The
+// readDeadLetterRoutes fills s.DeadLetterRoutes for the queues that are bound to the ladder. The
 // policies must have been read before.
 func readDeadLetterRoutes(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	routes := DeadLetterRoutes{Queues: map[string]DeadLetteringQueue{}, Exchanges: map[string]DeadLetterExchange{}}
@@ -44,7 +44,7 @@ func readDeadLetterRoutes(ctx context.Context, client *broker.Client, s *Snapsho
 			continue
 		}
 		deadLettersWithSameKey := deadLetters && s.Setting(q, "dead-letter-routing-key") == nil
-		if !deadLettersWithSameKey || !IsRetryKey(client.Ladder, w.Key) {
+		if !deadLettersWithSameKey {
 			continue
 		}
 		routes.Queues[q.Name] = DeadLetteringQueue{Exchange: name}

@@ -31,5 +31,5 @@ func TestAnExchangeIsNotTheQueueOfTheSameName(t *testing.T) {
 	s.Bindings[l.DeliveryExchange()] = []management.Binding{exchange}
 	s.Queue["shop"] = management.Queue{Name: "shop", Arguments: map[string]any{"x-dead-letter-exchange": "dead"}}
 	require.NoError(t, readDeadLetterRoutes(t.Context(), &broker.Client{Ladder: l}, s))
-	assert.Empty(t, s.DeadLetterRoutes.Queues, "the queue gets no retries")
+	assert.Empty(t, s.DeadLetterRoutes.Queues, "the queue is not bound")
 }

@@ -186,6 +186,21 @@ func TestRetryWithoutItsKeyIsReported(t *testing.T) {
 	}
 }
 
+// The queue has no Consumer, and so no retries. Its own loop would reject messages.
+func TestFirstDeliveryWithoutItsKeyIsReported(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 3, Unit: 20 * time.Millisecond})
+	s.routeTo("shop", "topic", "invoice", "billing", amqp.Table{"x-dead-letter-exchange": "shop.dead"})
+	s.routeTo("shop.dead", "topic", "invoice", "dead", nil)
+	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(fixture.Unhurried(t), ch, "billing", "invoice") })
+	s.findsSaying(ops.DeadLetterKeyLost, "queue billing", "published to its destinations")
+
+	s.do(func(ch *amqp.Channel) error { return ch.QueueBind("dead", "#.invoice", "shop.dead", false, nil) })
+	s.until("the finding is gone", func() bool {
+		return !slices.ContainsFunc(s.inspect().Findings, func(f ops.Finding) bool { return f.Code == ops.DeadLetterKeyLost })
+	})
+}
+
 // TestTopicPermissionsDoNotStopRetries allows only the ladder's keys.
 func TestTopicPermissionsDoNotStopRetries(t *testing.T) {
 	t.Parallel()
