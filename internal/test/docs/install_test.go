@@ -68,14 +68,42 @@ func TestFaultLongInstall(t *testing.T) {
 // TestFaultInstallFromAClone follows the README and docs/install.md in a module beside a clone.
 func TestFaultInstallFromAClone(t *testing.T) {
 	testserver.Slow(t)
-	for document, example := range map[string]string{"README.md": "delay", "docs/install.md": "timers"} {
+	commands := map[string]string{
+		"delay":  printed(t, read(t, "README.md"), "go mod edit") + "\ngo mod tidy",
+		"timers": installCommands(t, "From a clone"),
+	}
+	for example, install := range commands {
 		parent := t.TempDir()
 		shell(t, root, `ln -s "$PWD" "$1/ladder"; mkdir "$1/shop"; cp "examples/$2/main.go" "$1/shop"`, parent, example)
 		shell(t, filepath.Join(parent, "shop"), `
 			export GOPROXY="file://$(go env GOMODCACHE)/cache/download,$(go env GOPROXY)"
 			go mod init shop
-		`+printed(t, read(t, document), "go mod edit")+"\ngo mod tidy; go build .")
+		`+install+"\ngo build .")
 	}
+}
+
+// TestFaultLongInstallFromAGitURL follows docs/install.md with a mirror that has no release.
+func TestFaultLongInstallFromAGitURL(t *testing.T) {
+	testserver.Slow(t)
+	mirror, _ := releasable(t)
+	shell(t, mirror, "git branch main")
+	t.Setenv("GIT_CONFIG_GLOBAL", filepath.Join(t.TempDir(), "gitconfig"))
+	user, end := newService(t, "export GOMODCACHE=$(mktemp -d)", filepath.Join(stableDir(t), "modules"))
+	defer end()
+
+	user(`echo "$1" >main.go`, read(t, "examples/timers/main.go"))
+	user(strings.Replace(installCommands(t, "From a git URL"), "GIT_URL", "file://"+mirror, 1) + "\ngo build .")
+	assert.Contains(t, user("cat go.mod"), shell(t, mirror, "git rev-parse --short=12 main"))
+}
+
+// installCommands returns the commands in a section of docs/install.md.
+func installCommands(t *testing.T, heading string) string {
+	t.Helper()
+	_, section, _ := strings.Cut(read(t, "docs/install.md"), "# "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n#")
+	commands := regexp.MustCompile(`(?m)^ {4}.*$`).FindAllString(section, -1)
+	require.NotEmpty(t, commands, heading)
+	return strings.Join(commands, "\n")
 }
 
 func TestFaultReleaseIsRefused(t *testing.T) {
