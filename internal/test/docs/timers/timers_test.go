@@ -18,8 +18,7 @@ import (
 	"github.com/rabbitladder/ladder/timer/timertest"
 )
 
-// The code of docs/timers.md, docs/reference/timers.md and docs/testing.md that is not part of
-// examples/timers.
+// The code of docs/timers.md and docs/reference/timers.md that is not part of examples/timers.
 
 func runReminders(ctx context.Context, pool *pgxpool.Pool, url string, handle ladder.Handler) error {
 	l, err := ladder.New(ladder.Config{})
@@ -122,13 +121,12 @@ func nextWeek(ctx context.Context, timers *timer.Timers, db timer.DB) ([]timer.D
 	return page, counts, err
 }
 
-//nolint:thelper // the document shows a test, and laddertest.Run is given one
 func TestDigestWithoutServers(t *testing.T) {
 	t.Parallel()
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(t, err)
-	// docs: begin
 	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
 		runs := 0
 		count := func(context.Context, *ladder.Delivery) error { runs++; return nil }
 		b.Consume(ladder.ConsumerConfig{Queue: "digests", Destinations: []string{"digest"}}, count)
@@ -146,5 +144,4 @@ func TestDigestWithoutServers(t *testing.T) {
 			t.Errorf("got %d runs, want 8", runs)
 		}
 	})
-	// docs: end
 }
