@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"go/scanner"
 	"go/token"
+	"path"
 	"regexp"
 	"strings"
 	"testing"
@@ -51,6 +52,18 @@ func TestFirstPagesHideTheInside(t *testing.T) {
 	inside := regexp.MustCompile(`(?i)\b(levels?|hops?|echo(es)?|entry|entries|marks?)\b`)
 	for _, name := range []string{"README.md", "docs/install.md", "docs/retries.md", "docs/outages.md"} {
 		assert.Empty(t, inside.FindAllString(read(t, name), -1), name)
+	}
+}
+
+// Holding queues and slack are rare options with a section each, which no guide needs.
+func TestGuidesLeaveOutRareOptions(t *testing.T) {
+	t.Parallel()
+	options := regexp.MustCompile(`(?i)holding\s+queue|slack`)
+	for name, document := range files(t, ".md") {
+		isGuide := name == "README.md" || path.Dir(name) == "docs"
+		if isGuide && name != "docs/design.md" && name != "docs/guarantees.md" {
+			assert.Empty(t, options.FindAllString(document, -1), name)
+		}
 	}
 }
 
