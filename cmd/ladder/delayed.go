@@ -80,15 +80,16 @@ func (c *scanFlags) scan(
 
 // describeUnreachedBacklog also describes an empty queue, because the count is not current.
 func describeUnreachedBacklog(ctx context.Context, o *ops.Operator, queue string) string {
-	backlog := "is unknown"
+	unreached := fmt.Sprintf("this command can't reach due retries in queue %q", queue)
 	if report, err := o.Glance(ctx); err == nil {
 		for _, q := range report.Queues {
 			if q.Queue == queue && q.Ready != nil {
-				backlog = "was " + pluralize(int(*q.Ready+optional.OrZero(q.Unacknowledged)), "message") + " a few seconds ago"
+				backlog := pluralize(int(*q.Ready+optional.OrZero(q.Unacknowledged)), "message")
+				return unreached + ", whose backlog was " + backlog + " a few seconds ago."
 			}
 		}
 	}
-	return fmt.Sprintf("this command can't reach due retries in queue %q, whose backlog %s.", queue, backlog)
+	return unreached + ", if that queue still exists."
 }
 
 // showScanProgress makes a scan show its progress, until end is called.

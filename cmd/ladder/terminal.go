@@ -104,7 +104,7 @@ func startProgress(out io.Writer, verb string) (show func(done int), end func())
 	return func(done int) {
 		if time.Since(last) > time.Second {
 			last = time.Now()
-			fmt.Fprintln(out, verb, done)
+			fmt.Fprintln(out, verb, done, "so far")
 		}
 	}, func() {}
 }
