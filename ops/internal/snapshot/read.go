@@ -63,7 +63,7 @@ func readFromAPI(ctx context.Context, client *broker.Client, s *Snapshot) error 
 		Optional("memory and disk alarms", readAlarms),
 		Optional("which nodes run, and since when", ReadNodes),
 		Optional("policies", ReadPolicies),
-		Optional("where the consumers' queues dead-letter", readDeadLetterRoutes),
+		Optional("where the bound queues dead-letter", readDeadLetterRoutes),
 		readConnectedExchanges, readOtherLadders, readFailedQueues, readConsumerQueues, findLeftovers,
 		Optional("whether dead-letter queues exist", readDeadLetterTargets),
 		Optional("the journal", readJournal),
