@@ -89,6 +89,9 @@ func (t *Timers) Cancel(ctx context.Context, db DB, destination, key string) (Ve
 
 // Move changes when a timer is due, by the database's clock. The message stays the same. The
 // verdict is [Moved], [TooLate] or [Absent]. An unsendable timer is not moved, and gets [TooLate].
+//
+// The timer's Deadline does not move, so a message that is then due after it goes to the failed
+// queue. To change both times, call [Timers.Schedule] again.
 func (t *Timers) Move(ctx context.Context, db DB, destination, key string, at time.Time) (Verdict, error) {
 	if at.IsZero() {
 		return "", fmt.Errorf("%w: the new time of timer %q is zero", ladder.ErrInvalidMessage, key)
@@ -269,7 +272,7 @@ func (p postgres) DeletePrefix(ctx context.Context, db DB, destination, prefix s
 // MoveAll shifts the due time of all timers whose keys begin with prefix. A negative duration moves
 // them earlier. The prefix works as in [Timers.CancelAll]. Unsendable timers stay as they are, and
 // count as TooLate. A timer whose due time was set to 'infinity' by SQL stays too, and is not
-// counted.
+// counted. Deadlines do not move, as with [Timers.Move].
 //
 // If any timer's new delay would exceed Config.Horizon, no timer moves, and the error wraps
 // [ladder.ErrDelayTooLong]. After an error from the database, the timers may have moved, and a
