@@ -54,7 +54,7 @@
 // From the last of these queues the message goes to the delivery exchange, which the queues of
 // consumers are bound to. The number of queues depends on the levels alone, not on the number of
 // messages or delays. Policies with a message TTL, an expiry or a length limit must not match the
-// ladder's queues. Such policies would make messages early, or delete them.
+// ladder's queues. Such policies can make messages early, delete them, or make publishes fail.
 //
 // # Words
 //
