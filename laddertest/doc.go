@@ -68,5 +68,6 @@
 //
 // The rules of testing/synctest apply. Goroutines started by the code under test must end before
 // the test does. The function passed to Run cannot call t.Run or t.Parallel: call t.Parallel before
-// Run. A goroutine that waits for the network stops the clock.
+// Run. A goroutine that waits for the network stops the clock, so a test with httptest.NewServer
+// hangs. Use httptest.NewTestServer and its Client, which need no network.
 package laddertest
