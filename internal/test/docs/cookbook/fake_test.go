@@ -15,21 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/laddertest"
 )
 
-// The code of docs/testing.md.
-
-// docs: begin
-
-// A fakeAPI is a Transport that passes each request to a function, without a network.
-type fakeAPI func(http.ResponseWriter, *http.Request)
-
-func (f fakeAPI) RoundTrip(request *http.Request) (*http.Response, error) {
-	recorder := httptest.NewRecorder()
-	f(recorder, request)
-	return recorder.Result(), nil
-}
-
-// docs: end
-
+// The advice of docs/testing.md for handlers that call an API.
 func TestFakeAPIFollowsTheVirtualClock(t *testing.T) {
 	t.Parallel()
 	l, err := ladder.New(ladder.Config{})
@@ -47,7 +33,8 @@ func TestFakeAPIFollowsTheVirtualClock(t *testing.T) {
 			assert.NoError(t, err)
 			accepted = append(accepted, string(body))
 		}
-		b.Consume(invoices(nil), postTo(&http.Client{Transport: fakeAPI(mock)}, "https://api.invalid"))
+		server := httptest.NewTestServer(t, http.HandlerFunc(mock))
+		b.Consume(invoices(nil), postTo(server.Client(), "http://api.invalid"))
 		b.Enqueue("invoices", amqp.Publishing{Body: []byte("17")})
 		b.Advance(29 * time.Minute)
 		require.Empty(t, accepted)
