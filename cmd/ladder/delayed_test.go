@@ -40,7 +40,6 @@ func TestStopWrongReminders(t *testing.T) {
 	assert.Contains(t, r.err, "fell due")
 	assert.Contains(t, do("delayed scan --yes --search order-18").err, "The scan has finished, and has found 1 message among 4 that were waiting.")
 	assert.Contains(t, do("delayed stop --yes --search order-20").err, "you need not repeat it")
-	assert.Contains(t, do("delayed stop --yes --queue deleted").err, "if that queue still exists")
 	assert.Equal(t, []string{"reminder", "invoice"}, csvColumn(t, do("delayed scan --yes --search ORDER-17 -o csv"), "destination"))
 	assert.Contains(t, do("delayed stop --yes --destination reminder --sent-since 2h --rate 100 --note ticket").out, "stopped 3, kept 1\n")
 	assert.Regexp(t, `(?s)earlier stops, 4 messages.*until it stops nothing`, do("delayed stop --yes --all").err)
@@ -121,7 +120,7 @@ func TestFaultLongStopNamesTheBacklog(t *testing.T) {
 	_, _, err := channel(t, address).Get("mailer", false) // a handler has this one
 	require.NoError(t, err)
 	notices := func(line string) string { return strings.Join(strings.Fields(do(line).err), " ") }
-	require.Contains(t, notices("delayed stop --yes --queue deleted"), "backlog is unknown")
+	require.Contains(t, notices("delayed stop --yes --queue deleted"), "if that queue still exists")
 	for _, line := range []string{"delayed stop --yes --queue mailer", "delayed scan --yes --queue mailer"} {
 		eventually(t, func() bool { return strings.Contains(notices(line), "backlog was 3 messages") })
 	}
