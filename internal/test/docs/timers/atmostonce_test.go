@@ -65,7 +65,7 @@ func sendsTable(t *testing.T) *pgxpool.Pool {
 func requireInDoubt(t *testing.T, err error) {
 	t.Helper()
 	require.ErrorContains(t, err, "may have been sent")
-	require.IsType(t, ladder.Permanent(err), err)
+	require.IsType(t, ladder.Permanent(err), err) //nolint:testifylint // ErrorAs needs an exported type
 }
 
 func TestDuplicatesAreSentOnce(t *testing.T) {
