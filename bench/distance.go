@@ -34,7 +34,7 @@ var tools = []tool{
 	{name: "verify", arguments: "verify", prints: "queue-1.failed", goal: 8},
 	{name: "find", arguments: "find queue-1.2@example.com -o json", prints: `"complete": true`, goal: 20},
 	{name: "the page's counts", goal: 4},
-	{name: "delayed scan", arguments: "delayed scan --yes", prints: "waiting messages", goal: 50},
+	{name: "delayed scan", arguments: "delayed scan --yes", prints: "The scan has finished", goal: 50},
 	{name: "delayed stop", arguments: "delayed stop --message-id none --yes", prints: "stopped 0", goal: 50},
 	{name: "realign", arguments: "realign", prints: "realigned", goal: 50},
 	{name: "history", arguments: "history", prints: "no such mailbox", goal: 3},
