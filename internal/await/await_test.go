@@ -3,6 +3,8 @@ package await_test
 import (
 	"context"
 	"errors"
+	"io"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -58,5 +60,23 @@ func TestSignal(t *testing.T) {
 		assert.Equal(t, time.Second, time.Since(began))
 		assert.False(t, await.Signal(ctx, make(chan struct{})))
 		assert.False(t, await.Signal(ctx, gate), "the context has ended")
+	})
+}
+
+func TestSecondCallerOfOnceLetsTheVirtualClockRun(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		calls := 0
+		once := await.Once(func() error {
+			calls++
+			time.Sleep(time.Hour)
+			return io.EOF
+		})
+		var callers sync.WaitGroup
+		for range 2 {
+			callers.Go(func() { assert.ErrorIs(t, once(), io.EOF) })
+		}
+		callers.Wait()
+		assert.Equal(t, 1, calls)
 	})
 }
