@@ -66,7 +66,7 @@ func TestDefinitionsGiveTemporaryQueuesAnEntryQueueOnRequest(t *testing.T) {
 }
 
 // export returns an export with the ladder l.1x1s, these queues, and bindings of the form
-// "SOURCE KIND DESTINATION". A name that begins with a dot gets the ladder's name in front.
+// "SOURCE KIND DESTINATION [KEY]". A name that begins with a dot gets the ladder's name in front.
 func export(t *testing.T, queues []string, bindings ...string) []byte {
 	t.Helper()
 	full := func(name string) string {
@@ -81,7 +81,12 @@ func export(t *testing.T, queues []string, bindings ...string) []byte {
 	}
 	for _, b := range bindings {
 		parts := strings.Fields(b)
-		file["bindings"] = append(file["bindings"], map[string]string{"source": full(parts[0]), "destination_type": parts[1], "destination": full(parts[2])})
+		file["bindings"] = append(file["bindings"], map[string]string{
+			"source":           full(parts[0]),
+			"destination_type": parts[1],
+			"destination":      full(parts[2]),
+			"routing_key":      strings.Join(parts[3:], " "),
+		})
 	}
 	text, err := json.Marshal(file)
 	require.NoError(t, err)
@@ -99,15 +104,18 @@ func TestCompleteRestoresTheRouteToAQueue(t *testing.T) {
 	)
 	route := []string{".delivery exchange .level-switching.q", ".level-switching.q queue q", ".level-entry.q queue q", ".buffer.q queue .level-entry.q"}
 	switching := []string{".delivery exchange .bypass.q", ".level-switching.q queue .level-entry.q", ".level-switching.q exchange .level-switching.q"}
+	guarded := append([]string{".level-switching.q exchange .level-switching.q ladder-guard-ABC"}, route...)
 	for name, c := range map[string]struct {
 		queues, bindings, added []string
 		kept                    int
 	}{
-		"whole":                   {[]string{"q", ".level-entry.q"}, route, []string{splitter, input, output}, 4},
-		"without the entry queue": {[]string{"q"}, route[:3], []string{splitter, input, output}, 3},
-		"without the queue":       {[]string{".level-entry.q"}, route, []string{input}, 1},
-		"a bypass":                {[]string{"q", ".level-entry.q"}, switching, []string{mark, bypass}, 3},
-		"a bypass to no queue":    {[]string{".level-entry.q"}, switching, []string{mark, bypass}, 3},
+		"whole":                     {[]string{"q", ".level-entry.q"}, route, []string{splitter, input, output}, 4},
+		"without the entry queue":   {[]string{"q"}, route[:3], []string{splitter, input, output}, 3},
+		"without the queue":         {[]string{".level-entry.q"}, route, []string{input}, 1},
+		"a guard":                   {[]string{"q", ".level-entry.q"}, guarded, []string{splitter, input, output}, 4},
+		"a guard without the queue": {[]string{".level-entry.q"}, guarded, []string{input}, 1},
+		"a bypass":                  {[]string{"q", ".level-entry.q"}, switching, []string{mark, bypass}, 3},
+		"a bypass to no queue":      {[]string{".level-entry.q"}, switching, []string{mark, bypass}, 3},
 		"a canary": {[]string{".canary-a"}, []string{
 			".delivery exchange .canary-a.level-switching", ".canary-a.level-switching queue .canary-a", ".delivery queue .canary-a",
 		}, nil, 1},

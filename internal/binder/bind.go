@@ -25,8 +25,16 @@ const sharedDrainTime = 250 * time.Millisecond
 // Bind routes the destinations, and the consumer's own retries, to the consumer's queue. Unless
 // DeferEntry has postponed that step, Bind also declares the entry queue.
 func (b *Binder) Bind(ctx context.Context, on *session.Session, destinations []string) error {
-	return b.bind(ctx, on, destinations, b.declareEntry)
+	return b.bind(ctx, on, destinations, building)
 }
+
+// An occasion says why a queue is bound.
+type occasion int
+
+const (
+	building occasion = iota // any part of the route may be missing
+	renewing                 // the Binder has bound the same destinations before
+)
 
 // Start is like Bind, but does not wait if other routes can't be removed yet. Call Finish next, even
 // if Start fails.
@@ -36,7 +44,7 @@ func (b *Binder) Start(ctx context.Context, on *session.Session, destinations []
 	return b.Bind(ctx, on, destinations)
 }
 
-func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []string, bindEntry func(context.Context, session.Caller) error) (err error) {
+func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []string, why occasion) (err error) {
 	defer func() {
 		b.update(func(s *state) { s.bindFailed = err != nil })
 		if err == nil {
@@ -55,6 +63,10 @@ func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []s
 		if err := b.isolateIfNew(ctx, on); err != nil {
 			return err
 		}
+		bindEntry := b.declareEntry
+		if why == renewing {
+			bindEntry = b.renewEntry
+		}
 		if err := bindEntry(ctx, on); err != nil {
 			return err
 		}
@@ -63,7 +75,7 @@ func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []s
 	if err == nil && len(destinations) > 0 {
 		b.warnIfLadderHasNoEntries()
 	}
-	return errors.Join(invalid, err, b.BindKeys(ctx, on, routed))
+	return errors.Join(invalid, err, b.bindKeys(ctx, on, routed, why))
 }
 
 // BindDestinations is like Bind, for a queue that may have no consumer of ours. It binds nothing for
@@ -123,6 +135,10 @@ func (b *Binder) bindDirectly(ctx context.Context, on session.Caller, keys []str
 // BindKeys gives binding keys the queue's route, and removes their other routes. If the broker
 // refuses the route's objects, BindKeys takes the next best route.
 func (b *Binder) BindKeys(ctx context.Context, on session.Caller, keys []string) error {
+	return b.bindKeys(ctx, on, keys, building)
+}
+
+func (b *Binder) bindKeys(ctx context.Context, on session.Caller, keys []string, why occasion) error {
 	if len(keys) == 0 {
 		return nil
 	}
@@ -136,13 +152,16 @@ func (b *Binder) BindKeys(ctx context.Context, on session.Caller, keys []string)
 		b.ForgetRefusals() // the next renewal must try the queue's route again
 		return fmt.Errorf("ladder: bind queue %s: %w: %w", b.queue.Name, ErrOtherRoute, refusal)
 	}
+	if why == renewing && b.mayKeepSplitter(ctx, on, plan) {
+		plan = plan.WithoutAutoDeleted()
+	}
 	if b.needsOverlap(on, plan.Route) {
 		err = b.followWithOverlap(ctx, on, plan, keys)
 	} else {
 		err = b.follow(ctx, on, plan, keys)
 	}
 	if errors.Is(err, errRouteRefused) {
-		return b.BindKeys(ctx, on, keys)
+		return b.bindKeys(ctx, on, keys, why)
 	}
 	b.update(func(s *state) { s.route = plan.Route })
 	if refusal := b.Refusal(); err == nil && plan.Route == route.Direct && refusal != nil {
@@ -156,7 +175,6 @@ var errRouteRefused = errors.New("the route was refused")
 
 // follow sends the steps of a plan.
 func (b *Binder) follow(ctx context.Context, on session.Caller, plan route.Plan, keys []string) error {
-	operation := "bind queue " + b.queue.Name
 	if plan.Route.HasSplitter() && !b.HasEntry() {
 		if err := b.DeclareEntry(ctx, on); err != nil {
 			return err
@@ -165,25 +183,18 @@ func (b *Binder) follow(ctx context.Context, on session.Caller, plan route.Plan,
 			return errRouteRefused
 		}
 	}
-	prepare := requestsFor(on, plan.Prepare)
-	if plan.Route == route.Shared {
-		prepare = slices.Concat([]session.Request{declare.ExchangeExistsRequest(b.queue.Delivery)}, b.entries.Shared(), prepare)
+	send := b.sendPlan
+	if needsGuard(on, plan) {
+		send = b.sendGuarded
 	}
-	all := slices.Concat(prepare, requestsFor(on, slices.Concat(plan.Keys...)))
-	err := declare.Batch(ctx, on, operation, all, func() error {
-		// Another program's check can delete an exchange before it is bound. This declares it again.
-		if err := on.Pipeline(ctx, prepare...); err != nil {
-			return b.recordRefusal(plan.Route, declare.WrapError(operation, err))
-		}
-		return b.sendEach(ctx, on, "bind", keys, plan.Keys)
-	})
+	err := send(ctx, on, plan, keys)
 	if err != nil || len(plan.Finish) == 0 {
 		return err
 	}
 	if err := await.Sleep(ctx, sharedDrainTime); err != nil {
 		return err
 	}
-	return declare.WrapError(operation, on.Pipeline(ctx, requestsFor(on, plan.Finish)...))
+	return b.wrapError(Send(ctx, on, plan.Finish))
 }
 
 // recordRefusal returns errRouteRefused if err says that the broker refuses a route's objects.

@@ -66,6 +66,8 @@ type state struct {
 	renewed    bool  // the bindings have been renewed since the start
 	bindFailed bool  // unlike bindErr, this includes temporary errors
 	bindErr    error // see SetBindErr
+
+	leftGuardKey string // of a guard whose removal the broker has not confirmed
 }
 
 // New returns the Binder of a queue. entries is nil if the ladder has no entry queues.

@@ -102,7 +102,7 @@ func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destination
 		if err != nil {
 			return
 		}
-		err = b.bind(session.InBackground(ctx), on, destinations, b.renewEntry)
+		err = b.bind(session.InBackground(ctx), on, destinations, renewing)
 		done()
 		b.update(func(s *state) { s.renewed = true })
 		if ctx.Err() == nil && errors.Is(err, session.ErrMissing) {

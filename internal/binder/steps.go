@@ -18,11 +18,53 @@ import (
 
 // This file sends the steps of a route.Plan.
 
+// Send sends steps in one round trip.
+func Send(ctx context.Context, on session.Caller, steps []route.Step) error {
+	return on.Pipeline(ctx, requestsFor(on, steps)...)
+}
+
+// sendPlan sends all steps of a plan but its Finish.
+func (b *Binder) sendPlan(ctx context.Context, on session.Caller, plan route.Plan, keys []string) error {
+	err := b.sendAtOnce(ctx, on, plan)
+	if session.ChannelRefused(err) {
+		return b.sendKeyByKey(ctx, on, plan, keys)
+	}
+	return err
+}
+
+// sendAtOnce takes one round trip, and stops at the first refusal.
+func (b *Binder) sendAtOnce(ctx context.Context, on session.Caller, plan route.Plan, afterBinds ...route.Step) error {
+	requests := slices.Concat(b.preparation(on, plan), requestsFor(on, plan.KeySteps(afterBinds...)))
+	return b.wrapError(on.Pipeline(ctx, requests...))
+}
+
+// sendKeyByKey follows a refusal of sendAtOnce. It prepares the route again, because another
+// program's check can delete an exchange before it is bound.
+func (b *Binder) sendKeyByKey(ctx context.Context, on session.Caller, plan route.Plan, keys []string) error {
+	if err := on.Pipeline(ctx, b.preparation(on, plan)...); err != nil {
+		return b.recordRefusal(plan.Route, b.wrapError(err))
+	}
+	return b.sendEach(ctx, on, "bind", keys, plan.Keys)
+}
+
+// preparation returns the requests that declare the objects of a plan's route.
+func (b *Binder) preparation(on session.Caller, plan route.Plan) []session.Request {
+	requests := requestsFor(on, plan.Prepare)
+	if plan.Route == route.Shared {
+		return slices.Concat([]session.Request{declare.ExchangeExistsRequest(b.queue.Delivery)}, b.entries.Shared(), requests)
+	}
+	return requests
+}
+
+func (b *Binder) wrapError(err error) error {
+	return declare.WrapError("bind queue "+b.queue.Name, err)
+}
+
 // sendEach sends the steps of each key, and continues after a key that the broker refuses.
 func (b *Binder) sendEach(ctx context.Context, on session.Caller, verb string, keys []string, steps [][]route.Step) error {
 	var errs []error
 	for i, key := range keys {
-		if err := on.Pipeline(ctx, requestsFor(on, steps[i])...); err != nil {
+		if err := Send(ctx, on, steps[i]); err != nil {
 			errs = append(errs, b.destinationError(verb, b.destinationOf(key), session.Explain(err)))
 		}
 	}

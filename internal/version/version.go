@@ -36,6 +36,15 @@ func HidesStoppedQueues(version string) bool {
 	return AtLeast(version, 3, 13, 0) && Before(version, 4, 1, 0)
 }
 
+// MayBreakExchanges reports whether a version may store a broken record if a binding from an
+// auto-delete exchange meets the deletion of that exchange (rabbitmq-server#18393). The record keeps
+// its virtual host from starting. The result is true for an unknown version.
+func MayBreakExchanges(version string) bool {
+	repairedIn43 := AtLeast(version, 4, 3, 9) && Before(version, 4, 4, 0)
+	isSafe := Before(version, 4, 3, 6) || repairedIn43 || AtLeast(version, 4, 4, 2)
+	return !isSafe
+}
+
 // parse returns the major, minor and patch number. A missing patch number is 0. parse does not
 // allocate, because it runs for each publish.
 func parse(version string) (numbers [3]int, known bool) {

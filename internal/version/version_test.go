@@ -36,6 +36,16 @@ func TestHolds(t *testing.T) {
 	}
 }
 
+func TestMayBreakExchanges(t *testing.T) {
+	t.Parallel()
+	for _, text := range []string{"4.3.6", "4.3.8", "4.4.0-rc.1", "4.4.0", "4.4.1", "", "unknown"} {
+		assert.True(t, version.MayBreakExchanges(text), text)
+	}
+	for _, text := range []string{"3.10.8", "4.2.9", "4.3.5", "4.3.9", "4.3.10", "4.4.2", "5.0.0"} {
+		assert.False(t, version.MayBreakExchanges(text), text)
+	}
+}
+
 // A regular expression is the slow, obvious way to read a version.
 func FuzzVersion(f *testing.F) {
 	for _, seed := range []string{"4.3.6", "4.4.0-rc.1", "4.3", "4.3.", "4", "", "99999999999999999999.1"} {

@@ -103,16 +103,17 @@ type Flags uint16
 const (
 	NoFlags = uint8(0)
 
-	DeclarePassive   Flags = 1 << 0
-	DeclareNoWait    Flags = 1 << 4
-	DeleteIfUnused   Flags = 1 << 0
-	DeleteNoWait     Flags = 1 << 1
-	BindNoWait       Flags = 1 << 0
-	ConsumeNoAck     Flags = 1 << 1
-	CancelNoWait     Flags = 1 << 0
-	PublishMandatory Flags = 1 << 0
-	SettleMultiple   Flags = 1 << 0
-	NackRequeue      Flags = 1 << 1
+	DeclarePassive    Flags = 1 << 0
+	DeclareAutoDelete Flags = 1 << 2 // of an exchange
+	DeclareNoWait     Flags = 1 << 4
+	DeleteIfUnused    Flags = 1 << 0
+	DeleteNoWait      Flags = 1 << 1
+	BindNoWait        Flags = 1 << 0
+	ConsumeNoAck      Flags = 1 << 1
+	CancelNoWait      Flags = 1 << 0
+	PublishMandatory  Flags = 1 << 0
+	SettleMultiple    Flags = 1 << 0
+	NackRequeue       Flags = 1 << 1
 
 	HasContentType     Flags = 1 << 15
 	HasContentEncoding Flags = 1 << 14

@@ -39,6 +39,7 @@ type broker struct {
 	commandTime  time.Duration // of the metadata store, which runs one command at a time
 	initialCount int           // the delivery count of a publisher's message in the work queue
 	cutNode      string        // a node that has lost its peers
+	refusedKey   string        // a binding key that a topic permission forbids
 
 	connections  []*connection
 	exchanges    map[string]*exchange
@@ -54,6 +55,7 @@ type broker struct {
 	alarm                          period
 	routesFlap                     period // every other publish of a channel finds no route
 	cutBeforeStore, cutAfterStore  int    // the number of coming publishes that lose their connection
+	cutAfterGuard                  int    // the same for bindings of an exchange to itself
 }
 
 // A load counts what calls cost the broker.
@@ -84,9 +86,10 @@ func (p *period) add(d time.Duration) time.Duration {
 }
 
 type exchange struct {
-	kind      string
-	alternate string
-	bindings  []binding
+	kind       string
+	alternate  string
+	autoDelete bool // it is only recorded
+	bindings   []binding
 }
 
 type binding struct {

@@ -183,7 +183,7 @@ func (ch *channel) declareExchange(d *protocol.Decoder) {
 	name, kind, options := d.Name(), d.ShortString(), d.Flags()
 	if !options.Has(protocol.DeclarePassive) && ch.broker.exchanges[name] == nil {
 		alternate, _ := d.Table()["alternate-exchange"].(string)
-		ch.broker.exchanges[name] = &exchange{kind: kind, alternate: alternate}
+		ch.broker.exchanges[name] = &exchange{kind: kind, alternate: alternate, autoDelete: options.Has(protocol.DeclareAutoDelete)}
 	}
 	if ch.requireExchange(name) && !options.Has(protocol.DeclareNoWait) {
 		ch.send(protocol.ExchangeDeclareOK)
@@ -220,7 +220,8 @@ func (ch *channel) bind(d *protocol.Decoder, reply protocol.Method) {
 	if added.toQueue {
 		requireDestination = ch.requireQueue
 	}
-	if ch.broker.refusingBindings.active() || ch.connection.expired {
+	refusesKey := ch.broker.refusedKey != "" && key == ch.broker.refusedKey
+	if refusesKey || ch.broker.refusingBindings.active() || ch.connection.expired {
 		ch.refusef(amqp.AccessRefused, "ACCESS_REFUSED - read access to exchange '%s' in vhost '/' refused", source)
 		return
 	}
@@ -228,10 +229,14 @@ func (ch *channel) bind(d *protocol.Decoder, reply protocol.Method) {
 		return
 	}
 	ch.broker.checker.bound(ch, added)
+	ch.checkGuarded(source, added)
 	if e := ch.broker.exchanges[source]; !slices.Contains(e.bindings, added) {
 		e.bindings = append(e.bindings, added)
 	}
 	switch {
+	case source == destination && !added.toQueue && ch.broker.cutAfterGuard > 0:
+		ch.broker.cutAfterGuard--
+		ch.connection.close()
 	case options.Has(protocol.BindNoWait):
 	case ch.broker.bindDelay > 0:
 		ch.broker.after(ch.broker.bindDelay, func() { ch.send(reply) })

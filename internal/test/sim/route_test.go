@@ -64,16 +64,19 @@ func TestConsumerRemovesADirectBinding(t *testing.T) {
 
 func TestRenewalFollowsTheMarkOfIsolation(t *testing.T) {
 	t.Parallel()
-	withWorkSite(t, ladder.Config{}, func(s workSite) {
-		mark := entry.Of(s.ladder.String(), workQueue).Isolated()
-		s.run(untilInterrupted)
-		s.setMark(mark)
-		time.Sleep(renewalLimit)
-		assert.Equal(s.t, []string{s.ladder.EntryQueue(workQueue)}, s.firstQueues(workQueue, 0))
-		s.broker.update(func() { delete(s.broker.exchanges, string(mark)) })
-		time.Sleep(renewalLimit)
-		assert.Equal(s.t, []string{workQueue}, s.firstQueues(workQueue, 0))
-	})
+	for _, version := range []string{oldVersion, newVersion} {
+		withWorkSite(t, ladder.Config{}, func(s workSite) {
+			s.broker.update(func() { s.broker.version = version })
+			mark := entry.Of(s.ladder.String(), workQueue).Isolated()
+			s.run(untilInterrupted)
+			s.setMark(mark)
+			time.Sleep(renewalLimit)
+			assert.Equal(s.t, []string{s.ladder.EntryQueue(workQueue)}, s.firstQueues(workQueue, 0), version)
+			s.broker.update(func() { delete(s.broker.exchanges, string(mark)) })
+			time.Sleep(renewalLimit)
+			assert.Equal(s.t, []string{workQueue}, s.firstQueues(workQueue, 0), version)
+		})
+	}
 }
 
 func TestRouteDependsOnTheKindOfQueue(t *testing.T) {
@@ -102,12 +105,16 @@ func TestRouteDependsOnTheKindOfQueue(t *testing.T) {
 func TestMoveOfManyDestinationsTakesNoMoreRoundTrips(t *testing.T) {
 	t.Parallel()
 	var took []time.Duration
-	for _, n := range []int{1, 40} {
+	for _, c := range []struct {
+		version string
+		n       int
+	}{{"4.4.2", 1}, {"4.4.2", 40}, {newVersion, 40}} {
 		withWorkSite(t, ladder.Config{}, func(s workSite) {
+			s.broker.update(func() { s.broker.version = c.version })
 			s.config.Destinations = nil
 			_, stop := s.run(untilInterrupted)
 			stop()
-			for i := range n {
+			for i := range c.n {
 				s.config.Destinations = append(s.config.Destinations, fmt.Sprint("d", i))
 				s.bindDirectly(s.config.Destinations[i])
 			}
@@ -121,6 +128,7 @@ func TestMoveOfManyDestinationsTakesNoMoreRoundTrips(t *testing.T) {
 		})
 	}
 	assert.Equal(t, took[0], took[1])
+	assert.Equal(t, took[0], took[2], "with a guard")
 }
 
 // From 3.11 to 4.2, the old route stays for a moment.

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/route"
 	"github.com/rabbitladder/ladder/internal/text/content"
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
@@ -32,7 +33,7 @@ type File struct {
 	// Parse has read their definition. The definition may follow, so Missing checks them again.
 	missingInArguments []Reference
 	exchangesEnd       int    // offset of the bracket that closes the exchanges
-	cuts               []span // text to remove: the bindings of Dropped, and transient parameters
+	cuts               []span // text to remove: the bindings of Dropped, guards, and transient parameters
 }
 
 // A span is a range of byte offsets in File.text.
@@ -86,6 +87,10 @@ func (f *File) bindingVisitor() func(binding, span) {
 	dropped := map[Reference]bool{}
 	bound := map[Reference]bool{}
 	return func(b binding, at span) {
+		if route.IsGuardKey(b.Key) { // restored, it would keep its exchange from going away with the queue
+			f.cuts = append(f.cuts, at)
+			return
+		}
 		ends := []Reference{
 			{kind: ladder.ToExchange, VHost: b.VHost, Name: b.Source},
 			{kind: ladder.BindingTarget(b.DestinationType), VHost: b.VHost, Name: b.Destination},
@@ -125,7 +130,7 @@ func (f *File) dropTransient(p parameter, at span) {
 func (f *File) lacks(r Reference) bool { return !r.isBuiltIn() && !f.defined[r] }
 
 // WithExchanges returns the file as indented JSON with the exchanges added. It omits the bindings
-// of Dropped, and transient parameters.
+// of Dropped, guards, and transient parameters.
 func (f *File) WithExchanges(exchanges []any) ([]byte, error) {
 	var added []byte
 	for _, exchange := range exchanges {
@@ -185,6 +190,7 @@ type binding struct {
 	Source          string `json:"source"`
 	Destination     string `json:"destination"`
 	DestinationType string `json:"destination_type"`
+	Key             string `json:"routing_key"`
 }
 
 type parameter struct {

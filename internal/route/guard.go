@@ -1,0 +1,74 @@
+package route
+
+import (
+	"crypto/rand"
+	"slices"
+	"strings"
+)
+
+// Some versions of RabbitMQ damage a virtual host if a binding from an auto-delete exchange meets
+// the deletion of that exchange; see version.MayBreakExchanges. A guard prevents that. It binds the
+// exchange to itself while the exchange gets other bindings, so neither the loss of its last queue
+// nor a deletion "if unused" removes the exchange. The guard itself can meet a deletion, but the
+// broker then only closes the connection.
+//
+// An unconditional deletion defeats a guard, and so does removing another program's guard.
+
+const guardPrefix = "ladder-guard-"
+
+// NewGuardKey returns a random binding key for a guard, so that programs never share a guard.
+func NewGuardKey() string { return guardPrefix + rand.Text() }
+
+// IsGuardKey reports whether a binding key is from [NewGuardKey].
+func IsGuardKey(key string) bool { return strings.HasPrefix(key, guardPrefix) }
+
+// Guard returns the binding that guards an exchange.
+func Guard(exchange, key string) Bind {
+	return Bind{Source: exchange, Key: key, Destination: exchange, ToExchange: true}
+}
+
+// AutoDeleted returns the name of the auto-delete exchange that the plan declares, or "".
+func (p Plan) AutoDeleted() string {
+	if i := slices.IndexFunc(p.Prepare, isAutoDelete); i >= 0 {
+		e, _ := p.Prepare[i].(Exchange)
+		return e.Name
+	}
+	return ""
+}
+
+func isAutoDelete(step Step) bool {
+	e, ok := step.(Exchange)
+	return ok && e.AutoDelete
+}
+
+// WithGuard returns the plan with a guard right after the declaration of [Plan.AutoDeleted]. The
+// caller must remove the guard; see [Plan.KeySteps].
+func (p Plan) WithGuard(guard Bind) Plan {
+	declaration := slices.IndexFunc(p.Prepare, isAutoDelete)
+	p.Prepare = slices.Insert(slices.Clone(p.Prepare), declaration+1, Step(guard))
+	return p
+}
+
+// KeySteps returns the steps of all keys, and the given steps right after the last [Bind]. At the
+// very end, they would cost a round trip after the removal of a queue's binding.
+func (p Plan) KeySteps(afterBinds ...Step) []Step {
+	steps := slices.Concat(p.Keys...)
+	return slices.Insert(steps, len(withoutLastUnbinds(steps)), afterBinds...)
+}
+
+// WithoutAutoDeleted returns a plan that needs no guard, because it neither declares
+// [Plan.AutoDeleted] nor adds bindings from it.
+func (p Plan) WithoutAutoDeleted() Plan {
+	exchange := p.AutoDeleted()
+	without := func(steps []Step) []Step {
+		return slices.DeleteFunc(slices.Clone(steps), func(step Step) bool {
+			b, _ := step.(Bind)
+			return isAutoDelete(step) || b.Source == exchange
+		})
+	}
+	rest := Plan{Route: p.Route, Prepare: without(p.Prepare), Finish: p.Finish}
+	for _, steps := range p.Keys {
+		rest.Keys = append(rest.Keys, without(steps))
+	}
+	return rest
+}
