@@ -113,7 +113,7 @@ const (
 	// DestinationDoubled is a queue that gets messages both directly and through its entry queue.
 	// Usually the queue has a direct binding beside its splitter, possibly with a wildcard.
 	DestinationDoubled Code = "destination-doubled"
-	// Leftovers are the entry queues, marker exchanges and empty failed queues that deleted queues
+	// Leftovers are the exchanges, entry queues and empty failed queues that deleted queues
 	// have left behind; see [Operator.Clean]. The code also names the routes of short-lived queues
 	// that have outlasted a crash of the broker, if they keep messages from being parked.
 	Leftovers Code = "leftovers"

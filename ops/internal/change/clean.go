@@ -50,12 +50,14 @@ func (c *Cleanup) Run(ctx context.Context) (err error) {
 	if err == nil && len(before.Leftovers.DeadEnds) > 0 {
 		err = c.WithSession(ctx, func(s *session.Session) (err error) {
 			for _, b := range before.Leftovers.DeadEnds {
-				err = errors.Join(err, c.deleteDeadEnd(ctx, s, b))
+				if before.Leftovers.Guards[b.Destination] == nil { // otherwise deletePresences deletes it
+					err = errors.Join(err, c.deleteDeadEnd(ctx, s, b))
+				}
 			}
 			return err
 		})
 	}
-	if err != nil || len(before.Leftovers.Entries) == 0 {
+	if err != nil || len(before.Leftovers.Entries)+len(before.Leftovers.Presences) == 0 {
 		return err
 	}
 	c.removedBindings = map[string][]management.Binding{}
@@ -70,7 +72,27 @@ func (c *Cleanup) Run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	return c.WithSession(ctx, func(s *session.Session) error { return c.deleteEntries(ctx, s, before, after) })
+	return c.WithSession(ctx, func(s *session.Session) error {
+		if err := c.deletePresences(ctx, s, before, after); err != nil {
+			return err
+		}
+		return c.deleteEntries(ctx, s, before, after)
+	})
+}
+
+// deletePresences deletes the presence exchanges that only a guard has kept, with their routes.
+func (c *Cleanup) deletePresences(ctx context.Context, s *session.Session, before, after *snapshot.Snapshot) error {
+	for _, name := range after.Leftovers.Presences {
+		if err := removeLeftGuards(ctx, s, before.Leftovers.Guards[name], after.Leftovers.Guards[name]); err != nil {
+			return err
+		}
+		if gone, err := deleteUnused(ctx, s, name); err != nil {
+			return err
+		} else if gone {
+			c.Exchanges = append(c.Exchanges, name)
+		}
+	}
+	return nil
 }
 
 // deleteReplayExchanges deletes the temporary exchanges of replays. A running replay loses nothing,
@@ -267,7 +289,11 @@ func (c *Cleanup) deleteEntries(ctx context.Context, s *session.Session, before,
 		case e.Names.Exchange() != "":
 			err = c.deleteExchangeEntry(ctx, s, e, after.Queue[e.Names.Sink()].Name)
 		default:
-			err = c.deleteEntry(ctx, s, e, failed.Name)
+			splitter := e.Names.Splitter()
+			err = removeLeftGuards(ctx, s, before.Leftovers.Guards[splitter], after.Leftovers.Guards[splitter])
+			if err == nil {
+				err = c.deleteEntry(ctx, s, e, failed.Name)
+			}
 		}
 		if err != nil {
 			return err
@@ -317,23 +343,19 @@ func (c *Cleanup) deleteEntry(ctx context.Context, s *session.Session, e snapsho
 
 // deleteIfUnused deletes an exchange of e unless it has bindings, and reports whether it is gone.
 func (c *Cleanup) deleteIfUnused(ctx context.Context, s *session.Session, e snapshot.LeftoverEntry, exchange string) (gone bool, err error) {
-	err = s.Do(ctx, func(ch *amqp.Channel) error { return ch.ExchangeDelete(exchange, true, false) })
-	if refused, ok := broker.AsRefusal(err); ok && refused.Code == amqp.PreconditionFailed {
-		return false, nil
-	} else if err != nil {
-		return false, broker.WrapError(ctx, "delete exchange "+exchange, session.Explain(err))
-	}
-	if slices.Contains(e.Exchanges, exchange) && !slices.Contains(c.Exchanges, exchange) {
+	gone, err = deleteUnused(ctx, s, exchange)
+	if gone && slices.Contains(e.Exchanges, exchange) && !slices.Contains(c.Exchanges, exchange) {
 		c.Exchanges = append(c.Exchanges, exchange)
 	}
-	return true, nil
+	return gone, err
 }
 
-// deleteMarks deletes the exchanges that are bound to themselves. A splitter that has a binding but
-// no target is such a mark, and may have a bypass in front of it.
+// deleteMarks deletes the permanent exchanges that are bound to themselves. One can have the name of
+// the splitter, and a bypass in front of it. A real splitter that is not gone is being bound, and
+// stays.
 func (c *Cleanup) deleteMarks(ctx context.Context, s *session.Session, e snapshot.LeftoverEntry, splitterGone bool) error {
 	var marks []string
-	if !splitterGone {
+	if e.SplitterIsMark && !splitterGone {
 		marks = append(marks, broker.Bypass(e.Names), e.Names.Splitter())
 	}
 	if isolated := string(e.Names.Isolated()); slices.Contains(e.Exchanges, isolated) {

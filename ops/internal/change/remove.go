@@ -19,55 +19,71 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// ListEntries returns the ladder's entry queues, which buffer messages in front of consumers'
-// queues. It also returns the exchanges that the library declares per queue, such as for a pause.
-// The objects in front of users' exchanges are included, in a safe order for deleting them.
-func ListEntries(ctx context.Context, client *broker.Client) (queues, exchanges []string, err error) {
+// Entries are a ladder's objects for the users' queues and exchanges.
+type Entries struct {
+	Queues      []string // buffer messages in front of the users' queues and exchanges
+	Exchanges   []string // in a safe order for deleting them
+	AutoDeleted []string // the other exchanges, which only [DeleteAutoDeleted] may delete
+}
+
+// ListEntries returns the ladder's entry queues. It also returns the exchanges that the library
+// declares per queue, such as for a pause, and the objects in front of users' exchanges.
+func ListEntries(ctx context.Context, client *broker.Client) (found Entries, err error) {
 	if !client.Format.Prefixed && client.Management == nil {
-		return nil, nil, nil
+		return Entries{}, nil
 	}
 	if client.Management == nil {
-		return nil, nil, fmt.Errorf("%w: the management URL is missing: AMQP does not list queues", ladder.ErrInvalidConfig)
-	}
-	list := func(kind string, prefixes ...string) ([]string, error) {
-		for i, prefix := range prefixes {
-			prefixes[i] = regexp.QuoteMeta(strings.TrimSuffix(prefix, "."))
-		}
-		pattern := regexp.MustCompile(broker.AnyPrefix(prefixes...) + "([.-]|$)")
-		return client.Management.Names(ctx, kind, client.VHost, pattern)
+		return Entries{}, fmt.Errorf("%w: the management URL is missing: AMQP does not list queues", ladder.ErrInvalidConfig)
 	}
 	all := entry.Names{Ladder: client.Ladder.String()}
-	exchanges, err = list("exchanges", all.Queue(), all.Splitter(), all.Input(), broker.Bypass(all),
+	exchanges, err := client.Management.Exchanges(ctx, client.VHost, namesFrom(
+		all.Queue(), all.Splitter(), all.Input(), broker.Bypass(all),
 		string(all.Isolated()), string(all.Paused()), string(all.PauseHint()), all.PauseNote(),
-		all.Ladder+strings.TrimSuffix(wire.ReplayInfix, "-"))
+		all.Ladder+strings.TrimSuffix(wire.ReplayInfix, "-")).String())
 	if err != nil {
-		return nil, nil, err
+		return Entries{}, err
+	}
+	for _, e := range exchanges {
+		if e.AutoDelete {
+			found.AutoDeleted = append(found.AutoDeleted, e.Name)
+		} else {
+			found.Exchanges = append(found.Exchanges, e.Name)
+		}
 	}
 	// These come after the entry exchanges. Otherwise a message could reach only the sink.
-	onward, err := list("exchanges", all.Fork(), all.Link())
+	onward, err := client.Management.Names(ctx, "exchanges", client.VHost, namesFrom(all.Fork(), all.Link()))
 	if err != nil {
-		return nil, nil, err
+		return Entries{}, err
 	}
-	if queues, err = list("queues", all.Queue(), all.Sink()); err != nil {
-		return nil, nil, err
+	found.Exchanges = append(found.Exchanges, onward...)
+	if found.Queues, err = client.Management.Names(ctx, "queues", client.VHost, namesFrom(all.Queue(), all.Sink())); err != nil {
+		return Entries{}, err
 	}
-	return queues, append(exchanges, onward...), nil
+	return found, nil
+}
+
+// namesFrom matches the prefixes, and the names that continue one of them with a dot or a dash.
+func namesFrom(prefixes ...string) *regexp.Regexp {
+	for i, prefix := range prefixes {
+		prefixes[i] = regexp.QuoteMeta(strings.TrimSuffix(prefix, "."))
+	}
+	return regexp.MustCompile(broker.AnyPrefix(prefixes...) + "([.-]|$)")
 }
 
 // RemoveEntries deletes the entry queues of a ladder that was just removed, if all are empty. The
 // delivery exchange must be gone, or messages could arrive that the statistics do not show yet.
 func RemoveEntries(ctx context.Context, client *broker.Client) error {
-	queues, exchanges, err := ListEntries(ctx, client)
-	if err == nil && len(queues) > 0 {
-		err = RequireStillEmpty(ctx, client, queues)
+	entries, err := ListEntries(ctx, client)
+	if err == nil && len(entries.Queues) > 0 {
+		err = RequireStillEmpty(ctx, client, entries.Queues)
 	}
 	if err == nil {
-		err = DeleteEntries(ctx, client, queues, exchanges, func(ctx context.Context, s *session.Session) error { return requireRemoved(ctx, client, s) })
+		err = DeleteEntries(ctx, client, entries.Queues, entries.Exchanges, stillRemoved(client))
 	}
 	if err != nil {
 		return fmt.Errorf("%w; the ladder was deleted except for its entry queues, which still deliver: remove it again later", err)
 	}
-	return nil
+	return DeleteAutoDeleted(ctx, client, entries.AutoDeleted, stillRemoved(client))
 }
 
 // RemoveExpiring deletes the queues through which consumers share a RateLimit, and the timer queues
@@ -80,45 +96,57 @@ func RemoveExpiring(ctx context.Context, client *broker.Client) {
 	}
 }
 
-func requireRemoved(ctx context.Context, client *broker.Client, s *session.Session) error {
-	name := client.Ladder.DeliveryExchange()
-	switch err := s.Do(ctx, func(ch *amqp.Channel) error {
-		return ch.ExchangeDeclarePassive(name, "topic", true, false, false, false, nil)
-	}); {
-	case err == nil:
-		return errors.New("ladder: not removed, the ladder was declared again: stop the programs that use it")
-	case broker.IsNotFound(err):
+// A Check returns an error if the next deletion must not take place. It can be nil.
+type Check func(context.Context, *session.Session) error
+
+func (c Check) run(ctx context.Context, s *session.Session) error {
+	if c == nil {
 		return nil
-	default:
-		return broker.WrapError(ctx, "look for exchange "+name, session.Explain(err))
+	}
+	return c(ctx, s)
+}
+
+// stillRemoved returns a check that the ladder has not been declared again.
+func stillRemoved(client *broker.Client) Check {
+	name := client.Ladder.DeliveryExchange()
+	return func(ctx context.Context, s *session.Session) error {
+		switch err := s.Do(ctx, func(ch *amqp.Channel) error {
+			return ch.ExchangeDeclarePassive(name, "topic", true, false, false, false, nil)
+		}); {
+		case err == nil:
+			return errors.New("ladder: not removed, the ladder was declared again: stop the programs that use it")
+		case broker.IsNotFound(err):
+			return nil
+		default:
+			return broker.WrapError(ctx, "look for exchange "+name, session.Explain(err))
+		}
 	}
 }
 
 // DeleteEntries deletes queues, then exchanges. It calls check, if not nil, before each deletion.
-func DeleteEntries(ctx context.Context, client *broker.Client, queues, exchanges []string, check func(context.Context, *session.Session) error) error {
-	names := slices.Concat(queues, exchanges)
-	if len(names) == 0 {
+func DeleteEntries(ctx context.Context, client *broker.Client, queues, exchanges []string, check Check) error {
+	if len(queues)+len(exchanges) == 0 {
 		return nil
 	}
-	return client.WithSession(ctx, func(s *session.Session) error {
-		for i, name := range names {
-			if check != nil {
-				if err := check(ctx, s); err != nil {
-					return err
-				}
-			}
-			if err := s.Do(ctx, func(ch *amqp.Channel) error {
-				if i >= len(queues) {
-					return ch.ExchangeDelete(name, false, false)
-				}
-				_, err := ch.QueueDelete(name, false, false, false)
-				return err
-			}); err != nil {
-				return broker.WrapError(ctx, "delete "+name, session.Explain(err))
-			}
+	return client.WithSession(ctx, func(s *session.Session) error { return deleteObjects(ctx, s, queues, exchanges, check) })
+}
+
+func deleteObjects(ctx context.Context, s *session.Session, queues, exchanges []string, check Check) error {
+	for i, name := range slices.Concat(queues, exchanges) {
+		if err := check.run(ctx, s); err != nil {
+			return err
 		}
-		return nil
-	})
+		if err := s.Do(ctx, func(ch *amqp.Channel) error {
+			if i >= len(queues) {
+				return ch.ExchangeDelete(name, false, false)
+			}
+			_, err := ch.QueueDelete(name, false, false, false)
+			return err
+		}); err != nil {
+			return broker.WrapError(ctx, "delete "+name, session.Explain(err))
+		}
+	}
+	return nil
 }
 
 // ListStopped returns the queue of stopped messages and its exchange, each only if it exists.

@@ -87,12 +87,17 @@ func ReadQueueFuncs(ctx context.Context, client *broker.Client, s *Snapshot, mu 
 
 // readBindings reads the outgoing bindings of exchanges into s.Bindings.
 func readBindings(ctx context.Context, client *broker.Client, s *Snapshot, exchanges []string) error {
-	sourceOf := func(b management.Binding) string { return b.Source }
-	found, err := fetchBindings(ctx, client, exchanges, client.Management.BindingsFrom, sourceOf)
+	found, err := fetchBindingsFrom(ctx, client, exchanges)
 	for _, name := range exchanges {
 		s.Bindings[name] = found[name]
 	}
 	return err
+}
+
+// fetchBindingsFrom returns the outgoing bindings of exchanges, by exchange.
+func fetchBindingsFrom(ctx context.Context, client *broker.Client, exchanges []string) (map[string][]management.Binding, error) {
+	sourceOf := func(b management.Binding) string { return b.Source }
+	return fetchBindings(ctx, client, exchanges, client.Management.BindingsFrom, sourceOf)
 }
 
 // fetchBindingsTo returns the bindings that lead to the queues, by queue.

@@ -25,6 +25,11 @@ type Leftovers struct {
 	Failed map[entry.Names]management.Queue
 	// DeadEnds has the delivery exchange's bindings for short-lived queues that are gone.
 	DeadEnds []management.Binding
+	// Guards has the bindings of the splitters and presence exchanges that are kept by nothing but
+	// guards, by exchange.
+	Guards map[string][]management.Binding
+	// Presences has the sorted names of the presence exchanges in Guards.
+	Presences []string
 }
 
 // A LeftoverEntry has the remaining objects of an entry queue. An entry queue buffers due messages
@@ -33,6 +38,8 @@ type LeftoverEntry struct {
 	Names     entry.Names
 	Queue     management.Queue // has no Name if the entry queue does not exist
 	Exchanges []string         // the exchanges that the library declared for this entry queue
+	// SplitterIsMark is true if the exchange with the splitter's name is not auto-delete.
+	SplitterIsMark bool
 }
 
 // KnownEmpty reports whether the entry queue is missing, or empty according to its statistics.
@@ -40,13 +47,18 @@ type LeftoverEntry struct {
 // checks that there are statistics, which a new queue lacks.
 func (e LeftoverEntry) KnownEmpty() bool { return e.Queue.Name == "" || e.Queue.Messages != nil }
 
-// findLeftovers fills s.Leftovers. If some entry queue seems to have lost its consumer's queue,
-// findLeftovers lists all queues of the virtual host to make sure.
+// findLeftovers fills s.Leftovers. If an entry queue or a presence exchange seems to have lost its
+// queue, findLeftovers lists all queues of the virtual host to make sure.
 func findLeftovers(ctx context.Context, client *broker.Client, s *Snapshot) error {
-	entries, err := listEntryObjects(ctx, client, s)
+	if !broker.HasEntries(client.Ladder) {
+		return nil
+	}
+	exchanges, err := listEntryExchanges(ctx, client)
 	if err != nil {
 		return err
 	}
+	entries := s.entryObjects(client.Ladder, exchanges)
+	presences := presencesAmong(client.Ladder.String(), exchanges)
 	failed := map[string]management.Queue{}
 	for _, q := range s.Failed.listed {
 		// Other software also names queues "*.failed". We recognize our queues by x-delivery-limit.
@@ -55,7 +67,9 @@ func findLeftovers(ctx context.Context, client *broker.Client, s *Snapshot) erro
 		}
 	}
 	markInUse := func(q management.Queue) {
-		delete(entries, entry.Of(client.Ladder.String(), q.Name))
+		names := entry.Of(client.Ladder.String(), q.Name)
+		delete(entries, names)
+		delete(presences, names)
 		delete(failed, ladder.FailedQueue(q.Name))
 		if key, ok := s.Setting(q, "dead-letter-routing-key").(string); ok {
 			delete(failed, key)
@@ -64,7 +78,7 @@ func findLeftovers(ctx context.Context, client *broker.Client, s *Snapshot) erro
 	for q := range maps.Values(s.Queue) {
 		markInUse(q)
 	}
-	if len(entries) == 0 {
+	if len(entries)+len(presences) == 0 {
 		return nil
 	}
 	all, err := client.Management.Queues(ctx, client.VHost, ".")
@@ -79,6 +93,9 @@ func findLeftovers(ctx context.Context, client *broker.Client, s *Snapshot) erro
 		return !isIdle(e.Queue) || boundToQueue
 	})
 	slices.SortFunc(s.Leftovers.Entries, func(a, b LeftoverEntry) int { return strings.Compare(a.Names.Queue(), b.Names.Queue()) })
+	if err := readLeftGuards(ctx, client, s, presences); err != nil {
+		return err
+	}
 	left, err := dropBoundQueues(ctx, client, s.leftoverFailedQueues(client.Ladder, failed))
 	s.Leftovers.Failed = map[entry.Names]management.Queue{}
 	for _, q := range left {
@@ -117,13 +134,21 @@ func isIdle(q management.Queue) bool {
 	return unused && normalState
 }
 
-// listEntryObjects returns the entry objects of each target that still has its entry queue or one
-// of that queue's exchanges. It omits entry objects that are still bound to a user's exchange.
-func listEntryObjects(ctx context.Context, client *broker.Client, s *Snapshot) (map[entry.Names]LeftoverEntry, error) {
-	entries := map[entry.Names]LeftoverEntry{}
-	if !broker.HasEntries(client.Ladder) {
-		return entries, nil
+// listEntryExchanges lists the exchanges in front of the users' queues, with the presence exchanges.
+func listEntryExchanges(ctx context.Context, client *broker.Client) ([]string, error) {
+	all := entry.Names{Ladder: client.Ladder.String()}
+	prefixes := []string{all.Queue(), all.Splitter(), all.Input(), string(all.Isolated())}
+	for i, prefix := range prefixes {
+		prefixes[i] = regexp.QuoteMeta(prefix)
 	}
+	pattern := regexp.MustCompile(broker.AnyPrefix(prefixes...))
+	return client.Management.Names(ctx, "exchanges", client.VHost, pattern)
+}
+
+// entryObjects returns the entry objects of each target that still has its entry queue or one of the
+// listed exchanges. It omits entry objects that are still bound to a user's exchange.
+func (s *Snapshot) entryObjects(l *ladder.Ladder, exchanges []string) map[entry.Names]LeftoverEntry {
+	entries := map[entry.Names]LeftoverEntry{}
 	for names, q := range s.Entries.Queues {
 		if names.Exchange() == "" {
 			entries[names] = LeftoverEntry{Names: names, Queue: q}
@@ -131,30 +156,25 @@ func listEntryObjects(ctx context.Context, client *broker.Client, s *Snapshot) (
 	}
 	isMissing := func(exchange string) bool { return s.Exchange[exchange].Name == "" }
 	for _, exchange := range s.Entries.Exchanges {
-		if names := entry.OfExchange(client.Ladder.String(), exchange); len(s.Bindings[names.Link()]) == 0 {
+		if names := entry.OfExchange(l.String(), exchange); len(s.Bindings[names.Link()]) == 0 {
 			entries[names] = LeftoverEntry{
 				Names:     names,
 				Queue:     s.Entries.Queues[names],
-				Exchanges: slices.DeleteFunc(broker.ExchangesBefore(client.Ladder, exchange), isMissing),
+				Exchanges: slices.DeleteFunc(broker.ExchangesBefore(l, exchange), isMissing),
 			}
 		}
 	}
-	all := entry.Names{Ladder: client.Ladder.String()}
-	prefixes := []string{all.Queue(), all.Splitter(), all.Input(), string(all.Isolated())}
-	for i, prefix := range prefixes {
-		prefixes[i] = regexp.QuoteMeta(prefix)
-	}
-	pattern := regexp.MustCompile(broker.AnyPrefix(prefixes...))
-	exchanges, err := client.Management.Names(ctx, "exchanges", client.VHost, pattern)
 	for _, name := range exchanges {
-		if names, ok := entry.Owner(all.Ladder, name); ok {
+		if names, ok := entry.Owner(l.String(), name); ok {
 			e := entries[names]
 			e.Names = names
 			e.Exchanges = append(e.Exchanges, name)
+			splitter, exists := s.Exchange[names.Splitter()]
+			e.SplitterIsMark = exists && !splitter.AutoDelete
 			entries[names] = e
 		}
 	}
-	return entries, err
+	return entries
 }
 
 // dropBoundQueues returns the list without the queues that are gone or bound to an exchange. A
