@@ -34,8 +34,9 @@ func (e *ReplayExchanges) For(ctx context.Context, sess *session.Session, queue 
 	name := e.Client.Ladder.String() + wire.ReplayInfix + rand.Text()[:10]
 	e.byQueue[queue] = name
 	err := session.Explain(sess.Do(ctx, func(ch *amqp.Channel) error {
-		// If this process is killed, auto-delete removes the exchange when the queue is deleted.
-		if err := ch.ExchangeDeclare(name, "fanout", true, true, false, false, nil); err != nil {
+		// The exchange is not auto-delete, because `ladder clean` can delete it while it is being
+		// bound; see version.MayBreakExchanges.
+		if err := ch.ExchangeDeclare(name, "fanout", true, false, false, false, nil); err != nil {
 			return err
 		}
 		return ch.QueueBind(queue, "", name, false, nil)

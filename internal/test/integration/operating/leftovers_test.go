@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -265,17 +266,23 @@ func TestCleanAndRemoveDeleteTheExchangesOfReplays(t *testing.T) {
 	assert.Contains(t, s.exchanges(), other)
 }
 
+// failThroughTopic leaves messages in a failed queue that need an exchange for their replay.
+func failThroughTopic(t *testing.T, s *site, queue string, n int) {
+	t.Helper()
+	stop := fixture.Start(t, s.ladder, ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: queue, Retry: ladder.NoRetry{}},
+		func(context.Context, *ladder.Delivery) error { return fixture.ErrTest })
+	s.do(func(ch *amqp.Channel) error { return ch.QueueBind(queue, "order.*", "amq.topic", false, nil) })
+	s.putThrough("amq.topic", "order.created", n, func(int) amqp.Publishing { return amqp.Publishing{} })
+	fixture.WaitForCount(t, s.url, ladder.FailedQueue(queue), n)
+	require.NoError(t, stop())
+}
+
 func TestCleanLosesNothingOfARunningReplay(t *testing.T) {
 	t.Parallel()
 	s := newSmallSite(t)
-	ctx, ch := fixture.Unhurried(t), fixture.ChannelOn(t, s.conn)
+	ctx := fixture.Unhurried(t)
 	const n = 20
-	stop := fixture.Start(t, s.ladder, ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "orders", Retry: ladder.NoRetry{}},
-		func(context.Context, *ladder.Delivery) error { return fixture.ErrTest })
-	require.NoError(t, ch.QueueBind("orders", "order.*", "amq.topic", false, nil))
-	s.putThrough("amq.topic", "order.created", n, func(int) amqp.Publishing { return amqp.Publishing{} })
-	fixture.WaitForCount(t, s.url, "orders.failed", n)
-	require.NoError(t, stop())
+	failThroughTopic(t, s, "orders", n)
 
 	var result ops.Result
 	done := make(chan error, 1)
@@ -285,11 +292,34 @@ func TestCleanLosesNothingOfARunningReplay(t *testing.T) {
 		done <- err
 	}()
 	s.until("the replay runs", func() bool { return fixture.MessageCount(t, s.url, "orders") > 0 })
-	_, err := s.operator.Clean(ctx)
+	api, err := management.New(management.Config{URL: s.broker.ManagementURL(), Timeout: testwait.Limit})
+	require.NoError(t, err)
+	defer api.Close()
+	exchanges, err := api.Exchanges(ctx, s.vhost, wire.ReplayInfix)
+	require.NoError(t, err)
+	assert.False(t, slices.ContainsFunc(exchanges, func(e management.Exchange) bool { return e.AutoDelete }), "a deletion could break it")
+	_, err = s.operator.Clean(ctx)
 	require.NoError(t, err)
 	if err := fixture.Receive(t, done); err == nil && result.Done < n {
 		assert.NotEmpty(t, result.Errors)
 	}
 	fixture.WaitForCount(t, s.url, "orders", result.Done)
 	fixture.WaitForCount(t, s.url, "orders.failed", n-result.Done)
+}
+
+// The replay's exchange outlives the queue, and must not swallow the messages.
+func TestReplayLosesNothingToADeletedQueue(t *testing.T) {
+	t.Parallel()
+	s := newSmallSite(t)
+	const n = 20
+	failThroughTopic(t, s, "orders", n)
+	var result ops.Result
+	var replay sync.WaitGroup
+	replay.Go(func() { result, _ = s.operator.Rate(4).ReplayFailed(fixture.Unhurried(t), "orders", nil) })
+	s.until("the replay runs", func() bool { return fixture.MessageCount(t, s.url, "orders") > 0 })
+	deleteQueue("orders")(s)
+	replay.Wait()
+	assert.Less(t, result.Done, n)
+	fixture.WaitForCount(t, s.url, "orders.failed", n-result.Done)
+	assert.NotContains(t, strings.Join(s.exchanges(), " "), wire.ReplayInfix)
 }
