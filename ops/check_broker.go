@@ -12,6 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/phrase"
+	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/version"
@@ -110,8 +111,23 @@ func (d *diagnosis) checkManagementAPI() {
 	if errors.As(err, new(deadline.Error)) {
 		remedy = "Check its URL. If that is right, inspect again in a minute: the API waits for a frozen node until the cluster drops it."
 	}
+	if management.IsFailedExchangeListing(err) && version.MayBreakExchanges(d.snapshot.Broker.Version) {
+		d.addExchangeBroken()
+		remedy = "Repair the broken exchange, and inspect again."
+	}
 	d.add(Warning, ManagementUnreachable, "management API", "Most checks were skipped, because it could not be used: "+err.Error()+".", remedy)
 }
+
+func (d *diagnosis) addExchangeBroken() {
+	d.add(Error, ExchangeBroken, "virtual host "+d.snapshot.VHost,
+		"RabbitMQ fails to list its exchanges, so it has probably stored a broken record of one (rabbitmq-server#18393). "+
+			"That exchange can't be declared, definitions can't be exported, and the virtual host will not start after a restart.",
+		"Don't restart the broker yet. Run `rabbitmqctl eval '"+deleteBrokenExchanges+"'` on one node, which deletes only such records. "+
+			"An upgrade to 4.3.9 or 4.4.2 deletes them too, and prevents new ones. See "+session.BrokenExchangeGuide+".")
+}
+
+// deleteBrokenExchanges is Erlang code that deletes the broken records in all virtual hosts.
+const deleteBrokenExchanges = `rabbit_khepri:delete_many(rabbit_db_exchange:khepri_exchange_path({if_name_matches,any,undefined},{if_data_matches,undefined,[],undefined})).`
 
 // checkMembers warns about a cluster of two nodes, and about quorum queues with too few members.
 func (d *diagnosis) checkMembers() {

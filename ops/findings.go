@@ -40,6 +40,9 @@ const (
 	// As a warning, it is an exchange of yours that gets delayed messages, and whose type is not
 	// topic, direct, fanout or headers.
 	ExchangeDifferent Code = "exchange-different"
+	// ExchangeBroken is a virtual host in which RabbitMQ has stored a broken record of an exchange
+	// (rabbitmq-server#18393). The virtual host will not start after a restart of the broker.
+	ExchangeBroken Code = "exchange-broken"
 	// QueueMissing is a queue of the ladder that does not exist.
 	QueueMissing Code = "queue-missing"
 	// QueueDifferent is a queue of the ladder with the wrong type, arguments or properties.

@@ -75,7 +75,8 @@ func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []s
 	if err == nil && len(destinations) > 0 {
 		b.warnIfLadderHasNoEntries()
 	}
-	return errors.Join(invalid, err, b.bindKeys(ctx, on, routed, why))
+	routeErr := session.ExplainInternalError(on.Version(), b.bindKeys(ctx, on, routed, why))
+	return errors.Join(invalid, err, routeErr)
 }
 
 // BindDestinations is like Bind, for a queue that may have no consumer of ours. It binds nothing for
@@ -135,7 +136,7 @@ func (b *Binder) bindDirectly(ctx context.Context, on session.Caller, keys []str
 // BindKeys gives binding keys the queue's route, and removes their other routes. If the broker
 // refuses the route's objects, BindKeys takes the next best route.
 func (b *Binder) BindKeys(ctx context.Context, on session.Caller, keys []string) error {
-	return b.bindKeys(ctx, on, keys, building)
+	return session.ExplainInternalError(on.Version(), b.bindKeys(ctx, on, keys, building))
 }
 
 func (b *Binder) bindKeys(ctx context.Context, on session.Caller, keys []string, why occasion) error {

@@ -2,6 +2,8 @@ package management
 
 import (
 	"context"
+	"errors"
+	"net/http"
 	"net/url"
 	"regexp"
 	"slices"
@@ -44,6 +46,16 @@ func (c *Client) Names(ctx context.Context, kind, vhost string, pattern *regexp.
 func (c *Client) Exchanges(ctx context.Context, vhost, names string) ([]Exchange, error) {
 	const options = "disable_stats=true&columns=name,type,durable,auto_delete,internal,arguments,policy"
 	return listMatching[Exchange](ctx, c, "/api/exchanges/"+url.PathEscape(vhost), names, options)
+}
+
+// exchangeListingPattern matches the path of a request for a virtual host's exchanges.
+var exchangeListingPattern = regexp.MustCompile(`^/api/exchanges/[^/]+\?`)
+
+// IsFailedExchangeListing reports whether the broker has failed with an internal error while it
+// listed exchanges.
+func IsFailedExchangeListing(err error) bool {
+	failed, ok := errors.AsType[*StatusError](err)
+	return ok && failed.Status == http.StatusInternalServerError && exchangeListingPattern.MatchString(failed.Path)
 }
 
 // Totals returns a virtual host's queues, keyed by name, with the counts Messages, Ready and

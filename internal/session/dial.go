@@ -434,6 +434,9 @@ func loginError(conn *amqp.Connection, err error) error {
 	case errors.Is(err, amqp.ErrVhost):
 		// The connection was merely lost: a broker that refuses a virtual host sends its own error.
 		return errors.New("connection lost while opening the virtual host")
+	case ok && vhostDownPattern.MatchString(refused.Reason):
+		brokerVersion, _ := conn.Properties["version"].(string)
+		return explainVHostDown(brokerVersion, err)
 	}
 	return err
 }

@@ -1,8 +1,12 @@
 package operating_test
 
 import (
+	"context"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
+	"os"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -12,8 +16,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -101,4 +107,52 @@ func TestFaultRacesBreakNoExchange(t *testing.T) {
 			}
 		})
 	}
+}
+
+// breakExchange stores the record that the race leaves.
+func (s *site) breakExchange(name string) {
+	s.Helper()
+	code := fmt.Sprintf("ok = rabbit_khepri:put(rabbit_db_exchange:khepri_exchange_path(<<%q>>, <<%q>>), undefined).", s.vhost, name)
+	require.NoError(s, s.broker.Eval(fixture.Unhurried(s), code))
+}
+
+func TestFaultBrokenExchangeIsNamedAndRepaired(t *testing.T) {
+	t.Parallel()
+	broker := breakableBroker(t)
+	s := newSiteIn(t, broker, broker.URL(broker.LastingVHost(t)), ladder.Config{Levels: 1})
+	s.publish("", boundQueue, amqp.Publishing{})
+	s.breakExchange(s.splitter("orders"))
+
+	var log fixture.LockedBuffer
+	connection := fixture.Patient(s.url)
+	connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	c, err := ladder.NewConsumer(s.ladder, ladder.ConsumerConfig{Connection: connection, Queue: "orders", Destinations: []string{"order"}})
+	require.NoError(t, err)
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { assert.NoError(t, c.Run(ctx, func(context.Context, *ladder.Delivery) error { return nil })) })
+	defer running.Wait()
+	defer cancel()
+	logs := func(text string) {
+		t.Helper()
+		require.True(t, testwait.Poll(testwait.Limit, func() bool { return strings.Contains(log.String(), text) }), log.String())
+	}
+	logs("has probably stored a broken exchange")
+	found := s.finds(ops.ExchangeBroken, "virtual host "+s.vhost)
+	repair := strings.Split(found.Remedy, "`")[1]
+
+	require.NoError(t, broker.Stop(ctx))
+	require.NoError(t, broker.Start(ctx))
+	logs("if it stays down, RabbitMQ may have stored a broken exchange")
+	_, err = s.operator.Inspect(ctx)
+	require.ErrorContains(t, err, session.BrokenExchangeGuide)
+
+	guide, err := os.ReadFile("../../../../" + strings.Split(session.BrokenExchangeGuide, "#")[0])
+	require.NoError(t, err)
+	assert.Contains(t, string(guide), repair)
+	_, err = broker.Shell(ctx, repair+" && rabbitmqctl restart_vhost -p "+s.vhost)
+	require.NoError(t, err)
+	fixture.Receive(t, c.Ready())
+	s.healthy()
+	fixture.WaitForCount(t, s.url, boundQueue, 1)
 }
