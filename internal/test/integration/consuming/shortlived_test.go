@@ -291,8 +291,9 @@ func TestRefusedDestinationLeavesNoRoute(t *testing.T) {
 	t.Parallel()
 	l, url, ctx := twoLevels(t), brokertest.VHost(t), fixture.Unhurried(t)
 	ch, vhost := fixture.Declare(t, l, url), fixture.VHostOf(t, url)
-	conn := fixture.OpenConnection(t, fixture.AsUser(t, url, ".*", ".*", ".*"))
+	asUser := fixture.AsUser(t, url, ".*", ".*", ".*")
 	require.NoError(t, brokertest.For(t).Broker.PermitTopics(ctx, "user-"+vhost, vhost, l.DeliveryExchange(), ".*", "news$"))
+	conn := fixture.OpenConnection(t, asUser) // RabbitMQ 4.4 closes a user's connections when the permissions change
 	own := fixture.ChannelOn(t, conn)
 	queue := subscribe(t, l, own, "news")
 	require.ErrorIs(t, l.BindTemporary(ctx, fixture.ChannelOn(t, conn), queue, "secret"), ladder.ErrAccessRefused)
