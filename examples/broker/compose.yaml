@@ -7,7 +7,7 @@
 # "docker compose down" keeps the messages, but with --volumes it deletes them.
 services:
   rabbitmq:
-    image: rabbitmq:4.3-management
+    image: rabbitmq:4.4-management
     hostname: rabbit-1 # RabbitMQ finds its data by this name, so never change it.
     restart: unless-stopped
     stop_grace_period: 1m

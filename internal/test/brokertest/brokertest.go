@@ -38,7 +38,7 @@ import (
 // ErrNoBroker means that no broker is configured and that none can be started on this machine. Its
 // text says how to get one.
 var ErrNoBroker = errors.New("no RabbitMQ broker for the tests: set LADDER_AMQP_URL (and LADDER_MANAGEMENT_URL), " +
-	"or start Docker and run `docker pull rabbitmq:4.3.6-management`, or install rabbitmq-server (scripts/ensure-broker does)")
+	"or start Docker and run `docker pull rabbitmq:4.4-management`, or install rabbitmq-server (scripts/ensure-broker does)")
 
 // errNotReady means that a broker was started but did not become ready in time.
 var errNotReady = errors.New("not ready in time")

@@ -4,7 +4,7 @@
 //
 // These environment variables configure it:
 //
-//	LADDER_BROKER_IMAGE     the Docker image; defaults to rabbitmq:4.3.6-management
+//	LADDER_BROKER_IMAGE     the Docker image; defaults to rabbitmq:4.4-management
 //	LADDER_RABBITMQ_SERVER  the rabbitmq-server script of a local broker
 //	LADDER_POSTGRES_IMAGE   the Docker image; defaults to postgres:17
 //	LADDER_POSTGRES_BIN     the directory with the programs initdb and postgres

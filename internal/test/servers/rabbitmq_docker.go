@@ -26,7 +26,7 @@ type dockerNode struct {
 
 // dockerBrokers creates a cluster of n containers.
 func dockerBrokers(ctx context.Context, p profile, n int) (*site, error) {
-	e, err := docker(ctx, cmp.Or(os.Getenv("LADDER_BROKER_IMAGE"), "rabbitmq:4.3.6-management"))
+	e, err := docker(ctx, cmp.Or(os.Getenv("LADDER_BROKER_IMAGE"), "rabbitmq:4.4-management"))
 	if err != nil {
 		return nil, err
 	}

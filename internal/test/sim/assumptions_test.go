@@ -19,7 +19,8 @@ import (
 // The fake has no holding queues, elections, priorities or heartbeats, and its streams can't be read.
 // It does not compare the arguments of a declaration, or route by BCC. Its x-death has only the
 // latest entry. It deletes no message at a delivery limit, where the checker reports a loss
-// instead. Unlike a quorum queue, it never delivers after a cancel. It has none of RabbitMQ's bugs.
+// instead. Unlike a quorum queue, it never delivers after a cancel. It has none of RabbitMQ's bugs,
+// but reports a binding that could break an auto-delete exchange.
 var assumptions = []struct{ behaviour, test string }{
 	{"declaring an object or a binding again changes nothing", "TestDeclareIsRepeatable"},
 	{"removing a binding that does not exist changes nothing", "TestOnlyShortLivedQueuesUseTheSharedEntry"},
