@@ -67,7 +67,7 @@ type state struct {
 	bindFailed bool  // unlike bindErr, this includes temporary errors
 	bindErr    error // see SetBindErr
 
-	leftGuardKey string // of a guard whose removal the broker has not confirmed
+	leftGuard route.Bind // the broker has not confirmed its removal
 }
 
 // New returns the Binder of a queue. entries is nil if the ladder has no entry queues.

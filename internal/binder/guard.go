@@ -1,7 +1,6 @@
 package binder
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/rabbitladder/ladder/internal/declare"
@@ -16,39 +15,44 @@ func needsGuard(on session.Caller, plan route.Plan) bool {
 	return plan.AutoDeleted() != "" && version.MayBreakExchanges(on.Version())
 }
 
-// sendGuarded is like sendPlan, but adds a guard first, and removes it afterwards.
+// sendGuarded is like sendPlan, but adds a guard first, and removes it afterwards. Each call takes a
+// new key, because an operator removes a guard that has lasted for long.
 func (b *Binder) sendGuarded(ctx context.Context, on session.Caller, plan route.Plan, keys []string) error {
-	guard := route.Guard(plan.AutoDeleted(), b.takeGuardKey())
+	if err := b.removeLeftGuard(ctx, on); err != nil {
+		return err
+	}
+	guard := route.Guard(plan.AutoDeleted(), route.NewGuardKey())
 	plan = plan.WithGuard(guard)
-	err := b.sendAtOnce(ctx, on, plan, route.Unbind(guard))
+	err := b.sendAtOnce(ctx, on, plan, plan.KeysWithRemoval(guard))
 	if err == nil {
 		return nil
 	}
-	defer b.removeGuard(ctx, on, guard)
 	if session.ChannelRefused(err) {
-		return b.sendKeyByKey(ctx, on, plan, keys)
+		err = b.sendKeyByKey(ctx, on, plan, keys)
+	}
+	b.update(func(s *state) { s.leftGuard = guard })
+	if ctx.Err() == nil { // otherwise the bindings may still be on their way
+		evenIfStopped := session.OnBehalfOf(ctx, context.WithoutCancel(ctx))
+		_ = b.removeLeftGuard(evenIfStopped, on) // the next call tries again
 	}
 	return err
 }
 
-// removeGuard removes a guard even if the consumer has stopped. It sends nothing once ctx has ended,
-// because the guarded bindings can still be on their way then.
-func (b *Binder) removeGuard(ctx context.Context, on session.Caller, guard route.Bind) {
-	ctx = session.OnBehalfOf(ctx, context.WithoutCancel(ctx))
-	if ctx.Err() != nil || on.Pipeline(ctx, request(route.Unbind(guard))) != nil {
-		b.update(func(s *state) { s.leftGuardKey = guard.Key })
+// removeLeftGuard removes the guard of a call that has failed, if there is one.
+func (b *Binder) removeLeftGuard(ctx context.Context, on session.Caller) error {
+	left := b.current().leftGuard
+	if left == (route.Bind{}) {
+		return nil
 	}
-}
-
-// takeGuardKey returns a key that no other call uses. If an earlier call may have left its guard,
-// it returns that key, so that the guard is removed now.
-func (b *Binder) takeGuardKey() string {
-	var left string
+	if err := on.Pipeline(ctx, request(route.Unbind(left))); err != nil && !session.ChannelRefused(err) {
+		return b.wrapError(err)
+	}
 	b.update(func(s *state) {
-		left = s.leftGuardKey
-		s.leftGuardKey = ""
+		if s.leftGuard == left {
+			s.leftGuard = route.Bind{}
+		}
 	})
-	return cmp.Or(left, route.NewGuardKey())
+	return nil
 }
 
 // mayKeepSplitter reports whether a renewal can leave the splitter as it is. The renewal then needs

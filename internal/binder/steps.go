@@ -25,16 +25,17 @@ func Send(ctx context.Context, on session.Caller, steps []route.Step) error {
 
 // sendPlan sends all steps of a plan but its Finish.
 func (b *Binder) sendPlan(ctx context.Context, on session.Caller, plan route.Plan, keys []string) error {
-	err := b.sendAtOnce(ctx, on, plan)
+	err := b.sendAtOnce(ctx, on, plan, slices.Concat(plan.Keys...))
 	if session.ChannelRefused(err) {
 		return b.sendKeyByKey(ctx, on, plan, keys)
 	}
 	return err
 }
 
-// sendAtOnce takes one round trip, and stops at the first refusal.
-func (b *Binder) sendAtOnce(ctx context.Context, on session.Caller, plan route.Plan, afterBinds ...route.Step) error {
-	requests := slices.Concat(b.preparation(on, plan), requestsFor(on, plan.KeySteps(afterBinds...)))
+// sendAtOnce prepares a route and sends the steps of its keys. It takes one round trip, and
+// stops at the first refusal.
+func (b *Binder) sendAtOnce(ctx context.Context, on session.Caller, plan route.Plan, keySteps []route.Step) error {
+	requests := slices.Concat(b.preparation(on, plan), requestsFor(on, keySteps))
 	return b.wrapError(on.Pipeline(ctx, requests...))
 }
 

@@ -42,18 +42,24 @@ func isAutoDelete(step Step) bool {
 }
 
 // WithGuard returns the plan with a guard right after the declaration of [Plan.AutoDeleted]. The
-// caller must remove the guard; see [Plan.KeySteps].
+// caller must remove the guard; see [Plan.KeysWithRemoval].
 func (p Plan) WithGuard(guard Bind) Plan {
 	declaration := slices.IndexFunc(p.Prepare, isAutoDelete)
 	p.Prepare = slices.Insert(slices.Clone(p.Prepare), declaration+1, Step(guard))
 	return p
 }
 
-// KeySteps returns the steps of all keys, and the given steps right after the last [Bind]. At the
-// very end, they would cost a round trip after the removal of a queue's binding.
-func (p Plan) KeySteps(afterBinds ...Step) []Step {
+// KeysWithRemoval returns the steps of all keys, with the removal of a guard right after the last
+// binding that needs it. A later removal would lengthen the time in which a key has two routes.
+func (p Plan) KeysWithRemoval(guard Bind) []Step {
 	steps := slices.Concat(p.Keys...)
-	return slices.Insert(steps, len(withoutLastUnbinds(steps)), afterBinds...)
+	end := 0
+	for i, step := range steps {
+		if b, ok := step.(Bind); ok && b.Source == guard.Source {
+			end = i + 1
+		}
+	}
+	return slices.Insert(steps, end, Step(Unbind(guard)))
 }
 
 // WithoutAutoDeleted returns a plan that needs no guard, because it neither declares

@@ -52,16 +52,12 @@ type Plan struct {
 func (p Plan) Additions() Plan {
 	additions := Plan{Route: p.Route, Prepare: p.Prepare}
 	for _, steps := range p.Keys {
-		additions.Keys = append(additions.Keys, withoutLastUnbinds(steps))
+		for len(steps) > 0 && isUnbind(steps[len(steps)-1]) {
+			steps = steps[:len(steps)-1]
+		}
+		additions.Keys = append(additions.Keys, steps)
 	}
 	return additions
-}
-
-func withoutLastUnbinds(steps []Step) []Step {
-	for len(steps) > 0 && isUnbind(steps[len(steps)-1]) {
-		steps = steps[:len(steps)-1]
-	}
-	return steps
 }
 
 func isUnbind(step Step) bool {

@@ -8,8 +8,9 @@
 //	delivery --*.….*.destination--> splitter --0.….0.destination--> the queue
 //	                                splitter --alternate exchange--> input --> entry queue --> the queue
 //
-// The splitter is auto-delete, and is bound to nothing but the queue. The broker deletes it with
-// the queue, together with the queue's destinations. That is why the entry queue needs the input.
+// The splitter is auto-delete, and is bound to nothing but the queue, apart from a brief [Guard].
+// The broker deletes it with the queue, together with the queue's destinations. That is why the
+// entry queue needs the input.
 //
 // A short-lived queue would leave its entry queue behind. Such queues share one that waits for no
 // confirms, and their splitter is called the presence exchange:

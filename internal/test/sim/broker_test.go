@@ -53,9 +53,10 @@ type broker struct {
 	refusingBindings, writesHang   period
 	storeBusy, diskBusy            period
 	alarm                          period
-	routesFlap                     period // every other publish of a channel finds no route
-	cutBeforeStore, cutAfterStore  int    // the number of coming publishes that lose their connection
-	cutAfterGuard                  int    // the same for bindings of an exchange to itself
+	routesFlap                     period    // every other publish of a channel finds no route
+	cutBeforeStore, cutAfterStore  int       // the number of coming publishes that lose their connection
+	cutAfterGuard                  int       // the same for bindings of an exchange to itself
+	cutGuards                      []binding // those bindings
 }
 
 // A load counts what calls cost the broker.

@@ -236,6 +236,7 @@ func (ch *channel) bind(d *protocol.Decoder, reply protocol.Method) {
 	switch {
 	case source == destination && !added.toQueue && ch.broker.cutAfterGuard > 0:
 		ch.broker.cutAfterGuard--
+		ch.broker.cutGuards = append(ch.broker.cutGuards, added)
 		ch.connection.close()
 	case options.Has(protocol.BindNoWait):
 	case ch.broker.bindDelay > 0:

@@ -21,6 +21,9 @@ import (
 func (ch *channel) checkGuarded(source string, added binding) {
 	b := ch.broker
 	isAtRisk := b.version == newVersion && b.exchanges[source].autoDelete
+	if slices.Contains(b.cutGuards, added) {
+		b.history.failf("%v uses a guard again that an operator could take for a left one", ch)
+	}
 	if isAtRisk && added.destination != source && b.countGuards(source) == 0 {
 		b.history.failf("%v bound %s to the auto-delete exchange %s without a guard", ch, added.destination, source)
 	}
