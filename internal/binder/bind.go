@@ -186,7 +186,7 @@ func (b *Binder) follow(ctx context.Context, on session.Caller, plan route.Plan,
 	}
 	send := b.sendPlan
 	if needsGuard(on, plan) {
-		send = b.sendGuarded
+		send = b.sendGuardedPlan
 	}
 	err := send(ctx, on, plan, keys)
 	if err != nil || len(plan.Finish) == 0 {

@@ -9,15 +9,27 @@ import (
 	"github.com/rabbitladder/ladder/internal/version"
 )
 
-// This file guards the queue's auto-delete exchange while it gets bindings; see [route.Guard].
+// This file guards auto-delete exchanges while they get bindings; see [route.Guard].
 
 func needsGuard(on session.Caller, plan route.Plan) bool {
 	return plan.AutoDeleted() != "" && version.MayBreakExchanges(on.Version())
 }
 
-// sendGuarded is like sendPlan, but adds a guard first, and removes it afterwards. Each call takes a
+// SendGuarded adds one binding from an auto-delete exchange, under a guard if the broker needs one.
+func SendGuarded(ctx context.Context, on session.Caller, guard, binding route.Bind) error {
+	if !version.MayBreakExchanges(on.Version()) {
+		return Send(ctx, on, []route.Step{binding})
+	}
+	err := Send(ctx, on, []route.Step{guard, binding, route.Unbind(guard)})
+	if session.ChannelRefused(err) {
+		_ = Send(ctx, on, []route.Step{route.Unbind(guard)}) // the first error says more
+	}
+	return err
+}
+
+// sendGuardedPlan is like sendPlan, but adds a guard first, and removes it afterwards. Each call takes a
 // new key, because an operator removes a guard that has lasted for long.
-func (b *Binder) sendGuarded(ctx context.Context, on session.Caller, plan route.Plan, keys []string) error {
+func (b *Binder) sendGuardedPlan(ctx context.Context, on session.Caller, plan route.Plan, keys []string) error {
 	if err := b.removeLeftGuard(ctx, on); err != nil {
 		return err
 	}

@@ -81,17 +81,19 @@ func TestFaultRacesBreakNoExchange(t *testing.T) {
 			}
 			race(20*time.Millisecond, calls...)
 		},
-		"operators without a lock pause a queue": func(s *site, _ string) {
+		"operators with and without the lock pause a queue": func(s *site, _ string) {
 			permissions := ops.OperatorPermissions(s.ladder, boundQueue)
 			permissions.Configure = `^inbox$|-paused|pause-note`
 			url := s.user(permissions)
-			o := s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(url) }).With(ops.Intent{Note: "an alert"})
-			pause := func() {
-				for range 5 {
-					assert.NoError(s, o.Pause(s.Context(), boundQueue))
+			o := s.newOperator(func(c *ops.Config) { c.Connection = fixture.Patient(url) })
+			pause := func(o *ops.Operator) func() {
+				return func() {
+					for range 5 {
+						assert.NoError(s, o.With(ops.Intent{Note: "an alert"}).Pause(s.Context(), boundQueue))
+					}
 				}
 			}
-			race(2*time.Millisecond, pause, pause, pause, pause)
+			race(2*time.Millisecond, pause(o), pause(o), pause(o), pause(s.operator))
 			assert.Equal(s, "an alert", s.reported(boundQueue).PauseNote)
 			require.NoError(s, o.Resume(s.Context(), boundQueue))
 			s.waitForPauseObjects()
