@@ -109,13 +109,14 @@ func TestCompleteRestoresTheRouteToAQueue(t *testing.T) {
 		queues, bindings, added []string
 		kept                    int
 	}{
-		"whole":                     {[]string{"q", ".level-entry.q"}, route, []string{splitter, input, output}, 4},
-		"without the entry queue":   {[]string{"q"}, route[:3], []string{splitter, input, output}, 3},
-		"without the queue":         {[]string{".level-entry.q"}, route, []string{input}, 1},
-		"a guard":                   {[]string{"q", ".level-entry.q"}, guarded, []string{splitter, input, output}, 4},
-		"a guard without the queue": {[]string{".level-entry.q"}, guarded, []string{input}, 1},
-		"a bypass":                  {[]string{"q", ".level-entry.q"}, switching, []string{mark, bypass}, 3},
-		"a bypass to no queue":      {[]string{".level-entry.q"}, switching, []string{mark, bypass}, 3},
+		"whole":                       {[]string{"q", ".level-entry.q"}, route, []string{splitter, input, output}, 4},
+		"without the entry queue":     {[]string{"q"}, route[:3], []string{splitter, input, output}, 3},
+		"without the queue":           {[]string{".level-entry.q"}, route, []string{input}, 1},
+		"a guard":                     {[]string{"q", ".level-entry.q"}, guarded, []string{splitter, input, output}, 4},
+		"a guard without the queue":   {[]string{".level-entry.q"}, guarded, []string{input}, 1},
+		"a user's key like a guard's": {[]string{"q"}, []string{"amq.direct queue q ladder-guard-duty"}, nil, 1},
+		"a bypass":                    {[]string{"q", ".level-entry.q"}, switching, []string{mark, bypass}, 3},
+		"a bypass to no queue":        {[]string{".level-entry.q"}, switching, []string{mark, bypass}, 3},
 		"a canary": {[]string{".canary-a"}, []string{
 			".delivery exchange .canary-a.level-switching", ".canary-a.level-switching queue .canary-a", ".delivery queue .canary-a",
 		}, nil, 1},

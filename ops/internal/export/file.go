@@ -87,7 +87,7 @@ func (f *File) bindingVisitor() func(binding, span) {
 	dropped := map[Reference]bool{}
 	bound := map[Reference]bool{}
 	return func(b binding, at span) {
-		if route.IsGuardKey(b.Key) { // restored, it would keep its exchange from going away with the queue
+		if b.isGuard() { // restored, it would keep its exchange from going away with the queue
 			f.cuts = append(f.cuts, at)
 			return
 		}
@@ -191,6 +191,10 @@ type binding struct {
 	Destination     string `json:"destination"`
 	DestinationType string `json:"destination_type"`
 	Key             string `json:"routing_key"`
+}
+
+func (b binding) isGuard() bool {
+	return route.IsGuardKey(b.Key) && b.Source == b.Destination && b.DestinationType == string(ladder.ToExchange)
 }
 
 type parameter struct {
