@@ -154,7 +154,7 @@ func (b *Binder) bindKeys(ctx context.Context, on session.Caller, keys []string,
 		return fmt.Errorf("ladder: bind queue %s: %w: %w", b.queue.Name, ErrOtherRoute, refusal)
 	}
 	if why == renewing && b.mayKeepSplitter(ctx, on, plan) {
-		plan = plan.WithoutAutoDeleted()
+		plan = plan.WithoutAutoDelete()
 	}
 	if b.needsOverlap(on, plan.Route) {
 		err = b.followWithOverlap(ctx, on, plan, keys)

@@ -12,7 +12,7 @@ import (
 // This file guards auto-delete exchanges while they get bindings; see [route.Guard].
 
 func needsGuard(on session.Caller, plan route.Plan) bool {
-	return plan.AutoDeleted() != "" && version.MayBreakExchanges(on.Version())
+	return plan.AutoDeleteExchange() != "" && version.MayBreakExchanges(on.Version())
 }
 
 // SendGuarded adds one binding from an auto-delete exchange, under a guard if the broker needs one.
@@ -33,7 +33,7 @@ func (b *Binder) sendGuardedPlan(ctx context.Context, on session.Caller, plan ro
 	if err := b.removeLeftGuard(ctx, on); err != nil {
 		return err
 	}
-	guard := route.Guard(plan.AutoDeleted(), route.NewGuardKey())
+	guard := route.Guard(plan.AutoDeleteExchange(), route.NewGuardKey())
 	plan = plan.WithGuard(guard)
 	err := b.sendAtOnce(ctx, on, plan, plan.KeysWithRemoval(guard))
 	if err == nil {

@@ -27,8 +27,8 @@ func Guard(exchange, key string) Bind {
 	return Bind{Source: exchange, Key: key, Destination: exchange, ToExchange: true}
 }
 
-// AutoDeleted returns the name of the auto-delete exchange that the plan declares, or "".
-func (p Plan) AutoDeleted() string {
+// AutoDeleteExchange returns the name of the auto-delete exchange that the plan declares, or "".
+func (p Plan) AutoDeleteExchange() string {
 	if i := slices.IndexFunc(p.Prepare, isAutoDelete); i >= 0 {
 		e, _ := p.Prepare[i].(Exchange)
 		return e.Name
@@ -41,8 +41,8 @@ func isAutoDelete(step Step) bool {
 	return ok && e.AutoDelete
 }
 
-// WithGuard returns the plan with a guard right after the declaration of [Plan.AutoDeleted]. The
-// caller must remove the guard; see [Plan.KeysWithRemoval].
+// WithGuard returns the plan with a guard right after the declaration of its auto-delete exchange.
+// The caller must remove the guard; see [Plan.KeysWithRemoval].
 func (p Plan) WithGuard(guard Bind) Plan {
 	declaration := slices.IndexFunc(p.Prepare, isAutoDelete)
 	p.Prepare = slices.Insert(slices.Clone(p.Prepare), declaration+1, Step(guard))
@@ -62,10 +62,10 @@ func (p Plan) KeysWithRemoval(guard Bind) []Step {
 	return slices.Insert(steps, end, Step(Unbind(guard)))
 }
 
-// WithoutAutoDeleted returns a plan that needs no guard, because it neither declares
-// [Plan.AutoDeleted] nor adds bindings from it.
-func (p Plan) WithoutAutoDeleted() Plan {
-	exchange := p.AutoDeleted()
+// WithoutAutoDelete returns a plan that needs no guard, because it neither declares its
+// auto-delete exchange nor adds bindings from it.
+func (p Plan) WithoutAutoDelete() Plan {
+	exchange := p.AutoDeleteExchange()
 	without := func(steps []Step) []Step {
 		return slices.DeleteFunc(slices.Clone(steps), func(step Step) bool {
 			b, _ := step.(Bind)

@@ -28,7 +28,7 @@ func ExplainInternalError(brokerVersion string, err error) error {
 		return err
 	}
 	return fmt.Errorf("%w; if this repeats, RabbitMQ has probably stored a broken exchange (rabbitmq-server#18393), "+
-		"with which the virtual host will not start again: before you restart the broker, follow %s", err, BrokenExchangeGuide)
+		"and the virtual host will not start after a restart: follow %s first", err, BrokenExchangeGuide)
 }
 
 func explainVHostDown(brokerVersion string, err error) error {

@@ -19,25 +19,31 @@ import (
 
 // This file deletes auto-delete exchanges without defeating their guards; see [route.Guard].
 //
-// A program needs its guard only for a moment. A guard that is still there after
-// Client.StatisticsWait therefore counts as left by a cut connection, and is removed.
+// A program needs its guard only for a moment. A guard that is still there after 15 seconds therefore
+// counts as left by a cut connection, and is removed. That wait is Client.StatisticsWait, which a
+// [Cleanup] has between its two looks anyway.
 
-// maxDeletionRounds allows for a guard that is left, and then for a program that binds once more.
+// maxDeletionRounds allows one wait for a left guard, and one for a program that binds meanwhile.
 const maxDeletionRounds = 3
 
-// DeleteAutoDeleted deletes the auto-delete exchanges of a ladder whose delivery exchange is gone. It
-// calls check, if not nil, before each deletion.
-func DeleteAutoDeleted(ctx context.Context, client *broker.Client, exchanges []string, check Check) error {
+// DeleteGuarded deletes the auto-delete exchanges of a ladder whose delivery exchange is gone. It
+// calls check, if not nil, before each deletion. Even without a check, it fails if an exchange can't
+// be unbound and the ladder has been declared again.
+func DeleteGuarded(ctx context.Context, client *broker.Client, exchanges []string, check Check) error {
 	if len(exchanges) == 0 {
 		return nil
 	}
-	return client.WithSession(ctx, func(s *session.Session) error {
+	err := client.WithSession(ctx, func(s *session.Session) error {
 		if !version.MayBreakExchanges(s.Version()) {
 			return deleteObjects(ctx, s, nil, exchanges, check)
 		}
 		d := &guardedDeletion{client: client, session: s, check: check, seen: map[route.Bind]bool{}}
 		return d.run(ctx, exchanges)
 	})
+	if err != nil {
+		return fmt.Errorf("%w; the ladder was deleted except for some exchanges and any journal: remove it again", err)
+	}
+	return nil
 }
 
 // A guardedDeletion removes the bindings of exchanges, and deletes each exchange only if it is unused.
@@ -62,7 +68,7 @@ func (d *guardedDeletion) run(ctx context.Context, exchanges []string) error {
 			return nil
 		}
 		if round == maxDeletionRounds {
-			return fmt.Errorf("ladder: not removed, programs keep binding exchange %s: stop them, and remove the ladder again", broker.Abbreviate(inUse))
+			return fmt.Errorf("ladder: programs keep binding exchange %s, so stop them", broker.Abbreviate(inUse))
 		}
 		if err := await.Sleep(ctx, d.client.StatisticsWait); err != nil {
 			return err

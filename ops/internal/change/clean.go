@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"time"
@@ -57,7 +58,7 @@ func (c *Cleanup) Run(ctx context.Context) (err error) {
 			return err
 		})
 	}
-	if err != nil || len(before.Leftovers.Entries)+len(before.Leftovers.Presences) == 0 {
+	if err != nil || len(before.Leftovers.Entries)+len(before.Leftovers.Guards) == 0 {
 		return err
 	}
 	c.removedBindings = map[string][]management.Binding{}
@@ -82,7 +83,10 @@ func (c *Cleanup) Run(ctx context.Context) (err error) {
 
 // deletePresences deletes the presence exchanges that only a guard has kept, with their routes.
 func (c *Cleanup) deletePresences(ctx context.Context, s *session.Session, before, after *snapshot.Snapshot) error {
-	for _, name := range after.Leftovers.Presences {
+	for _, name := range slices.Sorted(maps.Keys(after.Leftovers.Guards)) {
+		if _, isPresence := entry.ParsePresence(c.Ladder.String(), name); !isPresence {
+			continue
+		}
 		if err := removeLeftGuards(ctx, s, before.Leftovers.Guards[name], after.Leftovers.Guards[name]); err != nil {
 			return err
 		}
@@ -350,9 +354,9 @@ func (c *Cleanup) deleteIfUnused(ctx context.Context, s *session.Session, e snap
 	return gone, err
 }
 
-// deleteMarks deletes the permanent exchanges that are bound to themselves. One can have the name of
-// the splitter, and a bypass in front of it. A real splitter that is not gone is being bound, and
-// stays.
+// deleteMarks deletes a queue's marks, which are permanent exchanges that are bound to themselves.
+// A mark can have the splitter's name, and its bypass is then deleted with it. A real splitter
+// stays, because a program is binding it.
 func (c *Cleanup) deleteMarks(ctx context.Context, s *session.Session, e snapshot.LeftoverEntry, splitterGone bool) error {
 	var marks []string
 	if e.SplitterIsMark && !splitterGone {

@@ -21,9 +21,9 @@ import (
 
 // Entries are a ladder's objects for the users' queues and exchanges.
 type Entries struct {
-	Queues      []string // buffer messages in front of the users' queues and exchanges
-	Exchanges   []string // in a safe order for deleting them
-	AutoDeleted []string // the other exchanges, which only [DeleteAutoDeleted] may delete
+	Queues     []string // buffer messages in front of the users' queues and exchanges
+	Exchanges  []string // in a safe order for deleting them
+	AutoDelete []string // the other exchanges, which only [DeleteGuarded] may delete
 }
 
 // ListEntries returns the ladder's entry queues. It also returns the exchanges that the library
@@ -45,7 +45,7 @@ func ListEntries(ctx context.Context, client *broker.Client) (found Entries, err
 	}
 	for _, e := range exchanges {
 		if e.AutoDelete {
-			found.AutoDeleted = append(found.AutoDeleted, e.Name)
+			found.AutoDelete = append(found.AutoDelete, e.Name)
 		} else {
 			found.Exchanges = append(found.Exchanges, e.Name)
 		}
@@ -83,7 +83,7 @@ func RemoveEntries(ctx context.Context, client *broker.Client) error {
 	if err != nil {
 		return fmt.Errorf("%w; the ladder was deleted except for its entry queues, which still deliver: remove it again later", err)
 	}
-	return DeleteAutoDeleted(ctx, client, entries.AutoDeleted, stillRemoved(client))
+	return DeleteGuarded(ctx, client, entries.AutoDelete, stillRemoved(client))
 }
 
 // RemoveExpiring deletes the queues through which consumers share a RateLimit, and the timer queues

@@ -25,11 +25,10 @@ func presencesAmong(ladderName string, exchanges []string) map[entry.Names]strin
 	return presences
 }
 
-// readLeftGuards fills s.Leftovers.Guards and s.Leftovers.Presences. It takes the presence exchanges
-// whose queue is gone, and needs s.Leftovers.Entries.
+// readLeftGuards fills s.Leftovers.Guards. It takes the presence exchanges whose queue is gone, and
+// needs s.Leftovers.Entries.
 func readLeftGuards(ctx context.Context, client *broker.Client, s *Snapshot, withoutQueue map[entry.Names]string) error {
-	presences := slices.Sorted(maps.Values(withoutQueue))
-	exchanges := slices.Clone(presences)
+	exchanges := slices.Collect(maps.Values(withoutQueue))
 	for _, e := range s.Leftovers.Entries {
 		if slices.Contains(e.Exchanges, e.Names.Splitter()) {
 			exchanges = append(exchanges, e.Names.Splitter())
@@ -43,6 +42,5 @@ func readLeftGuards(ctx context.Context, client *broker.Client, s *Snapshot, wit
 			s.Leftovers.Guards[name] = bindings
 		}
 	}
-	s.Leftovers.Presences = slices.DeleteFunc(presences, func(name string) bool { return s.Leftovers.Guards[name] == nil })
 	return err
 }

@@ -28,8 +28,6 @@ type Leftovers struct {
 	// Guards has the bindings of the splitters and presence exchanges that are kept by nothing but
 	// guards, by exchange.
 	Guards map[string][]management.Binding
-	// Presences has the sorted names of the presence exchanges in Guards.
-	Presences []string
 }
 
 // A LeftoverEntry has the remaining objects of an entry queue. An entry queue buffers due messages
