@@ -27,8 +27,8 @@ func SendGuarded(ctx context.Context, on session.Caller, guard, binding route.Bi
 	return err
 }
 
-// sendGuardedPlan is like sendPlan, but adds a guard first, and removes it afterwards. Each call takes a
-// new key, because an operator removes a guard that has lasted for long.
+// sendGuardedPlan is like sendPlan, but adds a guard first, and removes it afterwards. Each call
+// takes a new key, because an operator removes a guard that has lasted for long.
 func (b *Binder) sendGuardedPlan(ctx context.Context, on session.Caller, plan route.Plan, keys []string) error {
 	if err := b.removeLeftGuard(ctx, on); err != nil {
 		return err
