@@ -163,14 +163,16 @@ func (s *Snapshot) entryObjects(l *ladder.Ladder, exchanges []string) map[entry.
 		}
 	}
 	for _, name := range exchanges {
-		if names, ok := entry.Owner(l.String(), name); ok {
-			e := entries[names]
-			e.Names = names
-			e.Exchanges = append(e.Exchanges, name)
-			splitter, exists := s.Exchange[names.Splitter()]
-			e.SplitterIsMark = exists && !splitter.AutoDelete
-			entries[names] = e
+		names, ok := entry.Owner(l.String(), name)
+		if !ok {
+			continue
 		}
+		e := entries[names]
+		e.Names = names
+		e.Exchanges = append(e.Exchanges, name)
+		splitter, exists := s.Exchange[names.Splitter()]
+		e.SplitterIsMark = exists && !splitter.AutoDelete
+		entries[names] = e
 	}
 	return entries
 }

@@ -100,6 +100,7 @@ func TestFaultRacesBreakNoExchange(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			s := newSiteIn(t, broker, broker.URL(broker.LastingVHost(t)), ladder.Config{Levels: 1})
 			const rounds = 8
 			for i := range rounds {

@@ -24,13 +24,10 @@ import (
 // This file tests how the operator treats the guards of auto-delete exchanges; see package route.
 
 // guard adds a guard to an exchange, as a program does that is binding it.
-func (s *site) guard(exchange string) (remove func()) {
+func (s *site) guard(exchange string) {
 	s.Helper()
 	key := route.NewGuardKey()
 	s.do(func(ch *amqp.Channel) error { return ch.ExchangeBind(exchange, key, exchange, false, nil) })
-	return func() {
-		s.do(func(ch *amqp.Channel) error { return ch.ExchangeUnbind(exchange, key, exchange, false, nil) })
-	}
 }
 
 func (s *site) hasGuard(exchange string) bool {
