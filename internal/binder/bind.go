@@ -28,11 +28,11 @@ func (b *Binder) Bind(ctx context.Context, on *session.Session, destinations []s
 	return b.bind(ctx, on, destinations, building)
 }
 
-// An occasion says why a queue is bound.
-type occasion int
+// A bindMode says whether a route is built or renewed.
+type bindMode int
 
 const (
-	building occasion = iota // any part of the route may be missing
+	building bindMode = iota // any part of the route may be missing
 	renewing                 // the Binder has bound the same destinations before
 )
 
@@ -44,7 +44,7 @@ func (b *Binder) Start(ctx context.Context, on *session.Session, destinations []
 	return b.Bind(ctx, on, destinations)
 }
 
-func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []string, why occasion) (err error) {
+func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []string, mode bindMode) (err error) {
 	defer func() {
 		b.update(func(s *state) { s.bindFailed = err != nil })
 		if err == nil {
@@ -64,7 +64,7 @@ func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []s
 			return err
 		}
 		bindEntry := b.declareEntry
-		if why == renewing {
+		if mode == renewing {
 			bindEntry = b.renewEntry
 		}
 		if err := bindEntry(ctx, on); err != nil {
@@ -75,7 +75,7 @@ func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []s
 	if err == nil && len(destinations) > 0 {
 		b.warnIfLadderHasNoEntries()
 	}
-	routeErr := session.ExplainInternalError(on.Version(), b.bindKeys(ctx, on, routed, why))
+	routeErr := session.ExplainInternalError(on.Version(), b.bindKeys(ctx, on, routed, mode))
 	return errors.Join(invalid, err, routeErr)
 }
 
@@ -139,7 +139,7 @@ func (b *Binder) BindKeys(ctx context.Context, on session.Caller, keys []string)
 	return session.ExplainInternalError(on.Version(), b.bindKeys(ctx, on, keys, building))
 }
 
-func (b *Binder) bindKeys(ctx context.Context, on session.Caller, keys []string, why occasion) error {
+func (b *Binder) bindKeys(ctx context.Context, on session.Caller, keys []string, mode bindMode) error {
 	if len(keys) == 0 {
 		return nil
 	}
@@ -153,7 +153,7 @@ func (b *Binder) bindKeys(ctx context.Context, on session.Caller, keys []string,
 		b.ForgetRefusals() // the next renewal must try the queue's route again
 		return fmt.Errorf("ladder: bind queue %s: %w: %w", b.queue.Name, ErrOtherRoute, refusal)
 	}
-	if why == renewing && b.mayKeepSplitter(ctx, on, plan) {
+	if mode == renewing && b.mayKeepSplitter(ctx, on, plan) {
 		plan = plan.WithoutAutoDelete()
 	}
 	if b.needsOverlap(on, plan.Route) {
@@ -162,7 +162,7 @@ func (b *Binder) bindKeys(ctx context.Context, on session.Caller, keys []string,
 		err = b.follow(ctx, on, plan, keys)
 	}
 	if errors.Is(err, errRouteRefused) {
-		return b.bindKeys(ctx, on, keys, why)
+		return b.bindKeys(ctx, on, keys, mode)
 	}
 	b.update(func(s *state) { s.route = plan.Route })
 	if refusal := b.Refusal(); err == nil && plan.Route == route.Direct && refusal != nil {

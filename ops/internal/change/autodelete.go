@@ -29,7 +29,7 @@ const maxDeletionRounds = 3
 // DeleteGuarded deletes the auto-delete exchanges of a ladder whose delivery exchange is gone. It
 // calls check, if not nil, before each deletion. Even without a check, it fails if an exchange can't
 // be unbound and the ladder has been declared again.
-func DeleteGuarded(ctx context.Context, client *broker.Client, exchanges []string, check Check) error {
+func DeleteGuarded(ctx context.Context, client *broker.Client, exchanges []string, check Precondition) error {
 	if len(exchanges) == 0 {
 		return nil
 	}
@@ -50,7 +50,7 @@ func DeleteGuarded(ctx context.Context, client *broker.Client, exchanges []strin
 type guardedDeletion struct {
 	client  *broker.Client
 	session *session.Session
-	check   Check
+	check   Precondition
 	seen    map[route.Bind]bool // the guards of earlier rounds
 }
 
@@ -79,7 +79,7 @@ func (d *guardedDeletion) run(ctx context.Context, exchanges []string) error {
 
 // try deletes an exchange unless a program is binding it, and reports whether it is gone.
 func (d *guardedDeletion) try(ctx context.Context, exchange string) (gone bool, err error) {
-	if err := d.check.run(ctx, d.session); err != nil {
+	if err := d.check.verify(ctx, d.session); err != nil {
 		return false, err
 	}
 	bindings, err := d.client.Management.BindingsFrom(ctx, d.client.VHost, exchange)

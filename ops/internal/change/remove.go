@@ -19,8 +19,8 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
-// Entries are a ladder's objects for the users' queues and exchanges.
-type Entries struct {
+// EntryObjects are a ladder's objects for the users' queues and exchanges.
+type EntryObjects struct {
 	Queues     []string // buffer messages in front of the users' queues and exchanges
 	Exchanges  []string // in a safe order for deleting them
 	AutoDelete []string // the other exchanges, which only [DeleteGuarded] may delete
@@ -28,20 +28,21 @@ type Entries struct {
 
 // ListEntries returns the ladder's entry queues. It also returns the exchanges that the library
 // declares per queue, such as for a pause, and the objects in front of users' exchanges.
-func ListEntries(ctx context.Context, client *broker.Client) (found Entries, err error) {
+func ListEntries(ctx context.Context, client *broker.Client) (found EntryObjects, err error) {
 	if !client.Format.Prefixed && client.Management == nil {
-		return Entries{}, nil
+		return EntryObjects{}, nil
 	}
 	if client.Management == nil {
-		return Entries{}, fmt.Errorf("%w: the management URL is missing: AMQP does not list queues", ladder.ErrInvalidConfig)
+		return EntryObjects{}, fmt.Errorf("%w: the management URL is missing: AMQP does not list queues", ladder.ErrInvalidConfig)
 	}
 	all := entry.Names{Ladder: client.Ladder.String()}
-	exchanges, err := client.Management.Exchanges(ctx, client.VHost, namesFrom(
+	perQueue := namesFrom(
 		all.Queue(), all.Splitter(), all.Input(), broker.Bypass(all),
 		string(all.Isolated()), string(all.Paused()), string(all.PauseHint()), all.PauseNote(),
-		all.Ladder+strings.TrimSuffix(wire.ReplayInfix, "-")).String())
+		all.Ladder+strings.TrimSuffix(wire.ReplayInfix, "-"))
+	exchanges, err := client.Management.Exchanges(ctx, client.VHost, perQueue.String())
 	if err != nil {
-		return Entries{}, err
+		return EntryObjects{}, err
 	}
 	for _, e := range exchanges {
 		if e.AutoDelete {
@@ -53,11 +54,12 @@ func ListEntries(ctx context.Context, client *broker.Client) (found Entries, err
 	// These come after the entry exchanges. Otherwise a message could reach only the sink.
 	onward, err := client.Management.Names(ctx, "exchanges", client.VHost, namesFrom(all.Fork(), all.Link()))
 	if err != nil {
-		return Entries{}, err
+		return EntryObjects{}, err
 	}
 	found.Exchanges = append(found.Exchanges, onward...)
-	if found.Queues, err = client.Management.Names(ctx, "queues", client.VHost, namesFrom(all.Queue(), all.Sink())); err != nil {
-		return Entries{}, err
+	found.Queues, err = client.Management.Names(ctx, "queues", client.VHost, namesFrom(all.Queue(), all.Sink()))
+	if err != nil {
+		return EntryObjects{}, err
 	}
 	return found, nil
 }
@@ -96,10 +98,10 @@ func RemoveExpiring(ctx context.Context, client *broker.Client) {
 	}
 }
 
-// A Check returns an error if the next deletion must not take place. It can be nil.
-type Check func(context.Context, *session.Session) error
+// A Precondition returns an error if the next deletion must not take place. It can be nil.
+type Precondition func(context.Context, *session.Session) error
 
-func (c Check) run(ctx context.Context, s *session.Session) error {
+func (c Precondition) verify(ctx context.Context, s *session.Session) error {
 	if c == nil {
 		return nil
 	}
@@ -107,7 +109,7 @@ func (c Check) run(ctx context.Context, s *session.Session) error {
 }
 
 // stillRemoved returns a check that the ladder has not been declared again.
-func stillRemoved(client *broker.Client) Check {
+func stillRemoved(client *broker.Client) Precondition {
 	name := client.Ladder.DeliveryExchange()
 	return func(ctx context.Context, s *session.Session) error {
 		switch err := s.Do(ctx, func(ch *amqp.Channel) error {
@@ -124,16 +126,16 @@ func stillRemoved(client *broker.Client) Check {
 }
 
 // DeleteEntries deletes queues, then exchanges. It calls check, if not nil, before each deletion.
-func DeleteEntries(ctx context.Context, client *broker.Client, queues, exchanges []string, check Check) error {
+func DeleteEntries(ctx context.Context, client *broker.Client, queues, exchanges []string, check Precondition) error {
 	if len(queues)+len(exchanges) == 0 {
 		return nil
 	}
 	return client.WithSession(ctx, func(s *session.Session) error { return deleteObjects(ctx, s, queues, exchanges, check) })
 }
 
-func deleteObjects(ctx context.Context, s *session.Session, queues, exchanges []string, check Check) error {
+func deleteObjects(ctx context.Context, s *session.Session, queues, exchanges []string, check Precondition) error {
 	for i, name := range slices.Concat(queues, exchanges) {
-		if err := check.run(ctx, s); err != nil {
+		if err := check.verify(ctx, s); err != nil {
 			return err
 		}
 		if err := s.Do(ctx, func(ch *amqp.Channel) error {
