@@ -311,15 +311,19 @@ func TestCleanLosesNothingOfARunningReplay(t *testing.T) {
 func TestReplayLosesNothingToADeletedQueue(t *testing.T) {
 	t.Parallel()
 	s := newSmallSite(t)
-	const n = 20
+	const n = 3
 	failThroughTopic(t, s, "orders", n)
+	o, proxy := s.through()
+	stalled := proxy.StallAt("order.created") // the first publish, which follows the exchange's binding
 	var result ops.Result
 	var replay sync.WaitGroup
-	replay.Go(func() { result, _ = s.operator.Rate(4).ReplayFailed(fixture.Unhurried(t), "orders", nil) })
-	s.until("the replay runs", func() bool { return fixture.MessageCount(t, s.url, "orders") > 0 })
+	replay.Go(func() { result, _ = o.ReplayFailed(fixture.Unhurried(t), "orders", nil) })
+	fixture.Receive(t, stalled)
 	deleteQueue("orders")(s)
+	assert.Contains(t, strings.Join(s.exchanges(), " "), wire.ReplayInfix)
+	proxy.Pass()
 	replay.Wait()
-	assert.Less(t, result.Done, n)
-	fixture.WaitForCount(t, s.url, "orders.failed", n-result.Done)
+	assert.Zero(t, result.Done, brokertest.LostOrEarly)
+	fixture.WaitForCount(t, s.url, "orders.failed", n)
 	assert.NotContains(t, strings.Join(s.exchanges(), " "), wire.ReplayInfix)
 }
