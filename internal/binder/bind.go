@@ -153,7 +153,7 @@ func (b *Binder) bindKeys(ctx context.Context, on session.Caller, keys []string,
 		b.ForgetRefusals() // the next renewal must try the queue's route again
 		return fmt.Errorf("ladder: bind queue %s: %w: %w", b.queue.Name, ErrOtherRoute, refusal)
 	}
-	if mode == renewing && b.mayKeepSplitter(ctx, on, plan) {
+	if mode == renewing && b.mayKeepAutoDelete(ctx, on, plan) {
 		plan = plan.WithoutAutoDelete()
 	}
 	if b.needsOverlap(on, plan.Route) {

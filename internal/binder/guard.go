@@ -67,17 +67,16 @@ func (b *Binder) removeLeftGuard(ctx context.Context, on session.Caller) error {
 	return nil
 }
 
-// mayKeepSplitter reports whether a renewal can leave the splitter as it is. The renewal then needs
-// no guard, which would stay behind if the program were killed.
+// mayKeepAutoDelete reports whether a renewal can leave the splitter or the presence exchange as it
+// is. The renewal then needs no guard, which would stay behind if the program were killed.
 //
 // If someone has removed one of the splitter's bindings, undelayed messages pass through the entry
-// queue until the next start. A presence exchange is always renewed, because the shared entry queue
-// would give other queues a second copy of such messages.
-func (b *Binder) mayKeepSplitter(ctx context.Context, on session.Caller, plan route.Plan) bool {
+// queue until the next start.
+func (b *Binder) mayKeepAutoDelete(ctx context.Context, on session.Caller, plan route.Plan) bool {
 	s := b.current()
 	isUnchanged := s.route == plan.Route && !s.bindFailed
-	if !plan.Route.HasSplitter() || !needsGuard(on, plan) || !isUnchanged {
+	if !needsGuard(on, plan) || !isUnchanged {
 		return false
 	}
-	return on.Pipeline(ctx, declare.ExchangeExistsRequest(b.queue.Names.Splitter())) == nil
+	return on.Pipeline(ctx, declare.ExchangeExistsRequest(plan.AutoDeleteExchange())) == nil
 }

@@ -118,7 +118,7 @@ func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destination
 // requestRenewals requests a renewal whenever one is due, the last one has failed, or the check of
 // the route fails.
 func (b *Binder) requestRenewals(ctx context.Context, on *session.Session, destinations []string) {
-	slot := b.group.renewals.Join(b.renewalCalls(on, destinations))
+	slot := b.group.renewals.Join(b.renewalCalls(destinations))
 	defer slot.Leave()
 	if s := b.current(); s.route.HasSplitter() && !s.renewed {
 		first := time.AfterFunc(b.firstRenewal, b.renewal.Request)
@@ -174,12 +174,11 @@ func (b *Binder) checkRoute(ctx context.Context, on *session.Session) bool {
 }
 
 // renewalCalls returns the most writes that a renewal makes if nothing is missing.
-func (b *Binder) renewalCalls(on session.Caller, destinations []string) int {
+func (b *Binder) renewalCalls(destinations []string) int {
 	const (
 		entryBindings = 2
 		routeBindings = 2
 		marks         = 1
-		guard         = 2 // its binding and its removal
 	)
 	direct, routed, _ := b.keysOf("bind", destinations)
 	calls := 1 + len(direct)
@@ -189,9 +188,6 @@ func (b *Binder) renewalCalls(on session.Caller, destinations []string) int {
 	if len(routed) > 0 {
 		plan := b.queue.Plan(b.current().facts, routed)
 		calls += marks + routeBindings + len(slices.Concat(plan.Keys...))
-		if plan.Route == route.Shared && needsGuard(on, plan) {
-			calls += guard
-		}
 	}
 	return calls
 }

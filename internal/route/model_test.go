@@ -179,12 +179,29 @@ func TestWholePlanLeavesOneRoute(t *testing.T) {
 			if p.Route != route.None {
 				require.Equal(t, []string{firstQueues[p.Route]}, m.ways("1.0."+destination), "seed %d", seed)
 			}
+			if p.Route == route.Shared {
+				require.Equal(t, []string{firstQueues[p.Route]}, m.ways("0.0."+destination), "seed %d", seed)
+			}
 			if p.Route.HasSplitter() {
 				require.Len(t, m.ways("0.0."+destination), 1, "seed %d", seed)
 				require.Equal(t, !m.isolated, m.queuesFor(queue.Delivery, "0.0."+destination)[queue.Name], "seed %d", seed)
 			}
 		}
 	}
+}
+
+func TestSharedRouteReplacesAStoredBindingForUndelayedMessages(t *testing.T) {
+	t.Parallel()
+	m := newModel()
+	p := queue.Plan(route.Facts{Kind: route.ShortLived}, []string{keyOf("a")})
+	steps := slices.Concat(p.Prepare, p.Keys[0])
+	m.apply(steps...)
+	m.apply(route.Bind{Source: names.Presence(), Key: "0.0.a", Destination: queue.Name})
+	for _, step := range steps {
+		m.apply(step)
+		require.NotEmpty(t, m.ways("0.0.a"), "after %#v", step)
+	}
+	require.Equal(t, []string{entry.SharedQueue(names.Ladder)}, m.ways("0.0.a"))
 }
 
 func TestAdditionsBuildTheRouteAndRemoveNothing(t *testing.T) {

@@ -126,7 +126,9 @@ func (q Queue) bind(r Route, key string) []Step {
 		// Removing a binding that never exists makes the broker check the user's topic permission.
 		// Without that check, the queue would get a forbidden destination's messages from the output.
 		permitted := Unbind(q.toExchange(entry.SharedInput(q.Names.Ladder), key))
-		return []Step{permitted, q.fromShared(key), q.undelayed(presence, key), q.toExchange(presence, key), Unbind(direct)}
+		// Brokers can have a stored binding that leads undelayed messages past the shared entry queue.
+		bypass := q.undelayed(presence, key)
+		return []Step{permitted, q.fromShared(key), q.toExchange(presence, key), Unbind(direct), Unbind(bypass)}
 	case Split:
 		return []Step{q.undelayed(splitter, key), q.toExchange(splitter, key), Unbind(direct)}
 	case Isolated:

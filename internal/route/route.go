@@ -13,13 +13,16 @@
 // entry queue needs the input.
 //
 // A short-lived queue would leave its entry queue behind. Such queues share one that waits for no
-// confirms, and their splitter is called the presence exchange:
+// confirms. In place of a splitter, each has a presence exchange, which also goes away with it:
 //
-//	presence --alternate exchange--> shared input --> shared entry queue
+//	delivery --*.….*.destination--> presence --alternate exchange--> shared input --> shared entry queue
 //	shared entry queue --dead-letters at most once--> output --*.….*.destination--> the queue
 //
-// One exchange for each destination would not do: the last subscriber to leave could delete it
-// under one that is joining, whose channel the broker would then close.
+// Undelayed messages take this way too. With Khepri, the short-lived queues of a killed node stay
+// bound until that node returns, and would make each publish to their destinations fail.
+//
+// One presence exchange for each destination would not do: the last subscriber to leave could delete
+// it under one that is joining, whose channel the broker would then close.
 package route
 
 // A Route is a way from the delivery exchange to a queue.
@@ -30,7 +33,7 @@ const (
 	None Route = iota
 	// Direct binds the queue to the delivery exchange.
 	Direct
-	// Shared leads delayed messages through the shared entry queue.
+	// Shared leads all messages through the shared entry queue.
 	Shared
 	// Split leads delayed messages through the queue's entry queue.
 	Split

@@ -129,24 +129,24 @@ func TestConsumerRemovesTheGuardOfItsCutConnection(t *testing.T) {
 }
 
 // A program that is killed during a renewal would leave its guard.
-func TestRenewalGuardsOnlyAMissingSplitter(t *testing.T) {
+func TestRenewalGuardsOnlyAMissingExchange(t *testing.T) {
 	t.Parallel()
-	withWorkSite(t, ladder.Config{}, func(s workSite) {
-		s.broker.update(func() { s.broker.version = newVersion })
-		splitter := entry.Of(s.ladder.String(), workQueue).Splitter()
+	withGuardedSite(t, func(s workSite, exchange string) {
 		s.run(untilInterrupted)
+		delayed := s.firstQueues(workQueue, time.Second)
+		undelayed := s.firstQueues(workQueue, 0)
 		s.broker.update(func() { s.broker.cutAfterGuard = 1 })
 		time.Sleep(2 * renewalLimit)
 		s.broker.update(func() {
 			assert.Equal(s.t, 1, s.broker.cutAfterGuard, "no guard was made")
 			s.broker.cutAfterGuard = 0
-			delete(s.broker.exchanges, splitter)
+			delete(s.broker.exchanges, exchange)
 			delivery := s.broker.exchanges[s.ladder.DeliveryExchange()]
-			delivery.bindings = slices.DeleteFunc(delivery.bindings, func(b binding) bool { return b.destination == splitter })
+			delivery.bindings = slices.DeleteFunc(delivery.bindings, func(b binding) bool { return b.destination == exchange })
 		})
+		require.Equal(s.t, []string{s.ladder.ParkingQueue()}, s.firstQueues(workQueue, time.Second))
 		time.Sleep(renewalLimit)
-		assert.Equal(s.t, []string{s.ladder.EntryQueue(workQueue)}, s.firstQueues(workQueue, time.Second))
-		assert.Equal(s.t, []string{workQueue}, s.firstQueues(workQueue, 0))
-		assert.Empty(s.t, s.history.failureText())
+		assert.Equal(s.t, delayed, s.firstQueues(workQueue, time.Second))
+		assert.Equal(s.t, undelayed, s.firstQueues(workQueue, 0))
 	})
 }

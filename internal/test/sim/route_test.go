@@ -82,21 +82,23 @@ func TestRenewalFollowsTheMarkOfIsolation(t *testing.T) {
 func TestRouteDependsOnTheKindOfQueue(t *testing.T) {
 	t.Parallel()
 	hour := time.Hour.Milliseconds()
-	ownEntry := func(l *ladder.Ladder) string { return l.EntryQueue(workQueue) }
+	own := func(l *ladder.Ladder) string { return l.EntryQueue(workQueue) }
+	shared := func(l *ladder.Ladder) string { return entry.SharedQueue(l.String()) }
+	direct := func(*ladder.Ladder) string { return workQueue }
 	for _, c := range []struct {
-		arguments amqp.Table
-		first     func(*ladder.Ladder) string
+		arguments          amqp.Table
+		delayed, undelayed func(*ladder.Ladder) string
 	}{
-		{amqp.Table{"x-max-length": int64(9), "x-overflow": "reject-publish"}, ownEntry},
-		{amqp.Table{"x-expires": hour, "x-max-length": int64(9), "x-overflow": "reject-publish"}, ownEntry},
-		{amqp.Table{"x-expires": hour}, func(*ladder.Ladder) string { return workQueue }},
-		{amqp.Table{"x-expires": hour, "x-queue-type": "classic"}, func(l *ladder.Ladder) string { return entry.SharedQueue(l.String()) }},
+		{amqp.Table{"x-max-length": int64(9), "x-overflow": "reject-publish"}, own, direct},
+		{amqp.Table{"x-expires": hour, "x-max-length": int64(9), "x-overflow": "reject-publish"}, own, direct},
+		{amqp.Table{"x-expires": hour}, direct, direct},
+		{amqp.Table{"x-expires": hour, "x-queue-type": "classic"}, shared, shared},
 	} {
 		withWorkSite(t, ladder.Config{}, func(s workSite) {
 			s.config.QueueArguments = c.arguments
 			s.run(untilInterrupted)
-			assert.Equal(s.t, []string{c.first(s.ladder)}, s.firstQueues(workQueue, time.Second), "%v", c.arguments)
-			assert.Equal(s.t, []string{workQueue}, s.firstQueues(workQueue, 0), "%v", c.arguments)
+			assert.Equal(s.t, []string{c.delayed(s.ladder)}, s.firstQueues(workQueue, time.Second), "%v", c.arguments)
+			assert.Equal(s.t, []string{c.undelayed(s.ladder)}, s.firstQueues(workQueue, 0), "%v", c.arguments)
 		})
 	}
 }

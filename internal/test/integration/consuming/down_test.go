@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -62,4 +63,31 @@ func TestFaultLongQueueThatIsDownDelaysNobody(t *testing.T) {
 		awaitTraffic(t, traffic, &got)
 	}
 	fixture.WaitForCount(t, url, l.ParkingQueue(), parked)
+}
+
+// With Khepri, the exclusive queues of a killed node stay bound, and refuse all messages.
+func TestFaultLongSubscriberOnAKilledNodeFailsNoPublish(t *testing.T) {
+	t.Parallel()
+	nodes := brokertest.Cluster(t, 3)
+	healthy, killed := nodes[0], nodes[2]
+	fixture.LogQueuesOnFailure(t, healthy)
+	l, url := fixture.Small(t), healthy.AMQPURL()
+	var got fixture.Arrivals
+	config := ladder.ConsumerConfig{Connection: fixture.Patient(url), Queue: secondQueue, Destinations: []string{"work"}, QueueArguments: localQuorumQueue}
+	fixture.Start(t, l, config, recordIn(&got))
+	subscribe(t, l, fixture.OpenChannel(t, killed.AMQPURL()), "work")
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(url)})
+
+	require.NoError(t, killed.Kill(testwait.Context(t)))
+	// This message arrives when the shared entry queue has a leader again.
+	stays := fixture.OpenChannel(t, url)
+	queue := subscribe(t, l, stays, "probe")
+	require.NoError(t, p.Publish(fixture.Unhurried(t), "probe", amqp.Publishing{}))
+	take(t, stays, queue)
+
+	const messages = 10
+	for range messages {
+		require.NoError(t, p.Publish(testwait.Context(t), "work", amqp.Publishing{}))
+	}
+	assert.Zero(t, fixture.AllArrived(t, messages, &got), "duplicates")
 }

@@ -104,6 +104,29 @@ func TestLeavingSubscribersDelayNoOthers(t *testing.T) {
 	}
 }
 
+func TestFullShortLivedQueueFailsNoPublish(t *testing.T) {
+	t.Parallel()
+	const messages = 10
+	l, url := twoLevels(t), brokertest.VHost(t)
+	ch := fixture.Declare(t, l, url)
+	fixture.DeclareBound(t, ch, l, "archive", "news")
+	_, err := ch.QueueDeclare("full", false, true, true, false, amqp.Table{"x-max-length": 1, "x-overflow": "reject-publish"})
+	require.NoError(t, err)
+	require.NoError(t, l.BindTemporary(fixture.Unhurried(t), ch, "full", "news"))
+	healthy := subscribe(t, l, ch, "news")
+
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(url)})
+	for i := range messages {
+		require.NoError(t, p.Publish(testwait.Context(t), "news", amqp.Publishing{MessageId: fmt.Sprint(i)}))
+	}
+	for i := range messages {
+		d := l.ParseDelivery(take(t, ch, healthy))
+		assert.Equal(t, fmt.Sprint(i), d.MessageId, "in order, and once")
+		assert.Equal(t, "news", d.Destination)
+	}
+	fixture.WaitForCount(t, url, "archive", messages)
+}
+
 // A consumer and an operator choose the route by the queue's declaration.
 func TestOnlyShortLivedQueuesUseTheSharedEntry(t *testing.T) {
 	t.Parallel()
