@@ -16,6 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/route"
 )
 
 // Written by hand: the complete ladder with two levels.
@@ -526,8 +527,7 @@ func TestGoldenJournal(t *testing.T) {
 
 func TestGoldenEntry(t *testing.T) {
 	t.Parallel()
-	objects := internals.EntryObjects
-	goldenFile(t, "entry-4x1s.golden.json", topologyJSON(t, objects(mustLadder(t, ladder.Config{Levels: 4}), "orders")))
+	goldenFile(t, "entry-4x1s.golden.json", routeJSON(t, fourLevels(t).To("orders").Entry()))
 	for _, config := range []ladder.Config{{QueueType: ladder.Classic}, {Format: ladder.FormatCelery}, {Name: strings.Repeat("n", 129)}} {
 		assert.Empty(t, mustLadder(t, config).EntryQueue("orders"))
 	}
@@ -535,7 +535,7 @@ func TestGoldenEntry(t *testing.T) {
 
 func TestGoldenSharedEntry(t *testing.T) {
 	t.Parallel()
-	goldenFile(t, "shared-entry-4x1s.golden.json", topologyJSON(t, internals.SharedEntryObjects(mustLadder(t, ladder.Config{Levels: 4}))))
+	goldenFile(t, "shared-entry-4x1s.golden.json", routeJSON(t, fourLevels(t).SharedEntry()))
 }
 
 func TestGoldenStopped(t *testing.T) {
@@ -545,7 +545,29 @@ func TestGoldenStopped(t *testing.T) {
 
 func TestGoldenExchange(t *testing.T) {
 	t.Parallel()
-	goldenFile(t, "exchange-4x1s.golden.json", topologyJSON(t, internals.ExchangeObjects(mustLadder(t, ladder.Config{Levels: 4}), "shop.events")))
+	goldenFile(t, "exchange-4x1s.golden.json", routeJSON(t, fourLevels(t).ToExchange("shop.events")))
+}
+
+func fourLevels(t *testing.T) route.Ladder {
+	t.Helper()
+	return internals.Routes(mustLadder(t, ladder.Config{Levels: 4}))
+}
+
+// routeJSON is like topologyJSON, for the objects of a route.
+func routeJSON(t *testing.T, objects route.Objects) []byte {
+	t.Helper()
+	var topology ladder.Topology
+	for _, e := range objects.Exchanges() {
+		topology.Exchanges = append(topology.Exchanges, ladder.Exchange{Name: e.Name, Kind: e.Kind, Internal: true, Arguments: e.Arguments()})
+	}
+	for _, q := range objects.Queues() {
+		topology.Queues = append(topology.Queues, ladder.Queue{Name: q.Name, Arguments: q.Arguments()})
+	}
+	targets := map[bool]ladder.BindingTarget{false: ladder.ToQueue, true: ladder.ToExchange}
+	for _, b := range objects.Bindings() {
+		topology.Bindings = append(topology.Bindings, ladder.Binding{Source: b.Source, Destination: b.Destination, Target: targets[b.ToExchange], Key: b.Key})
+	}
+	return topologyJSON(t, topology)
 }
 
 // topologyJSON formats a topology as JSON with one object per line, which makes differences easy to

@@ -20,7 +20,7 @@ func exchangeSystem(name string, config ladder.Config) (*system, error) {
 	if err != nil {
 		return nil, err
 	}
-	t, more := l.Topology(), inside.Of(l).ExchangeObjects(l, users)
+	t, more := l.Topology(), topologyOf(inside.Of(l).Routes(l).ToExchange(users))
 	t.Exchanges = slices.Concat(t.Exchanges, more.Exchanges, []ladder.Exchange{{Name: users, Kind: amqp.ExchangeTopic}})
 	t.Queues = slices.Concat(t.Queues, more.Queues, []ladder.Queue{sinkQueue(ladder.Quorum)})
 	t.Bindings = slices.Concat(t.Bindings, more.Bindings, []ladder.Binding{{Source: users, Destination: sinkName, Target: ladder.ToQueue, Key: "bench.*"}})

@@ -73,24 +73,9 @@ func (s *system) addService(l *ladder.Ladder, facts route.Facts, to string) erro
 	if err != nil {
 		return err
 	}
-	plan := inside.Of(l).RouteTo(l, to).Plan(facts, []string{key})
-	var t ladder.Topology
-	if plan.Route.HasSplitter() {
-		t = inside.Of(l).EntryObjects(l, to)
-	}
-	for _, step := range slices.Concat(plan.Prepare, plan.Keys[0]) {
-		switch step := step.(type) {
-		case route.Exchange:
-			arguments := map[string]any{"alternate-exchange": step.Alternate}
-			t.Exchanges = append(t.Exchanges, ladder.Exchange{Name: step.Name, Kind: step.Kind, Internal: true, Arguments: arguments})
-		case route.Bind:
-			b := ladder.Binding{Source: step.Source, Destination: step.Destination, Target: ladder.ToQueue, Key: step.Key}
-			if step.ToExchange {
-				b.Target = ladder.ToExchange
-			}
-			t.Bindings = append(t.Bindings, b)
-		}
-	}
+	target := inside.Of(l).Routes(l).To(to)
+	plan := target.Plan(facts, []string{key})
+	t := topologyOf(slices.Concat(target.Objects(plan.Route), plan.Keys[0]))
 	for i, b := range t.Bindings {
 		if b.Destination == to {
 			t.Bindings[i].Destination = sinkName
@@ -100,6 +85,24 @@ func (s *system) addService(l *ladder.Ladder, facts route.Facts, to string) erro
 	s.topology.Queues = append(s.topology.Queues, t.Queues...)
 	s.topology.Bindings = append(s.topology.Bindings, t.Bindings...)
 	return nil
+}
+
+// topologyOf returns the objects that steps declare.
+func topologyOf(steps route.Objects) (t ladder.Topology) {
+	for _, e := range steps.Exchanges() {
+		t.Exchanges = append(t.Exchanges, ladder.Exchange{Name: e.Name, Kind: e.Kind, Internal: true, Arguments: e.Arguments()})
+	}
+	for _, q := range steps.Queues() {
+		t.Queues = append(t.Queues, ladder.Queue{Name: q.Name, Arguments: q.Arguments()})
+	}
+	for _, b := range steps.Bindings() {
+		target := ladder.ToQueue
+		if b.ToExchange {
+			target = ladder.ToExchange
+		}
+		t.Bindings = append(t.Bindings, ladder.Binding{Source: b.Source, Destination: b.Destination, Target: target, Key: b.Key})
+	}
+	return t
 }
 
 // otherLevels is the number of levels of NServiceBus's and Kombu's ladders.

@@ -2,11 +2,11 @@ package ops
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/phrase"
+	"github.com/rabbitladder/ladder/internal/route"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/version"
@@ -36,33 +36,18 @@ func connectRemedy(exchange string) string {
 // checkExchangeObjects finds missing objects and bindings between the ladder and a user's exchange.
 func (d *diagnosis) checkExchangeObjects(exchange string) {
 	s := d.snapshot
-	t := broker.Internals.ExchangeObjects(d.ladder, exchange)
 	const unused = " If it needs no more delayed messages, run `ladder clean`."
 	remedy := connectRemedy(exchange)
 	if _, exists := s.Exchange[exchange]; !exists {
 		remedy = "Stop its publishers and relays, which would connect it before its queues are bound, and declare exchange " + exchange + ". " + remedy + unused
 		d.add(Error, ExchangeMissing, phrase.Exchange(exchange), "It does not exist. Delayed messages for it are parked when they are due.", remedy)
 	}
-	missing := "It does not exist. Messages for exchange " + exchange + " can be lost, stuck or parked."
-	for _, e := range t.Exchanges {
-		if _, exists := s.Exchange[e.Name]; !exists {
-			d.add(Error, ExchangeMissing, phrase.Exchange(e.Name), missing, remedy)
-		}
-	}
-	for _, q := range t.Queues {
-		if _, exists := s.Queue[q.Name]; !exists {
-			d.add(Error, QueueMissing, phrase.Queue(q.Name), missing, remedy)
-		}
-	}
-	for _, want := range t.Bindings {
-		bound := slices.ContainsFunc(s.Bindings[want.Source], func(b management.Binding) bool { return snapshot.BindingOf(b) == want })
-		switch _, hasSource := s.Exchange[want.Source]; {
-		case bound || !hasSource || !d.isTargetAvailable(want):
-		case want.Destination == exchange:
+	for _, missing := range d.missingOf(broker.Internals.Routes(d.ladder).ToExchange(exchange)) {
+		if b, _ := missing.(route.Bind); b.Destination == exchange {
 			d.add(Error, BindingMissing, phrase.Exchange(exchange),
 				"It is no longer bound to the ladder, probably because it was deleted and declared again. Delayed messages for it are parked when they are due.", remedy+unused)
-		default:
-			d.add(Error, BindingMissing, describeBinding(want), missing, remedy)
+		} else {
+			d.addMissing(missing, "Messages for exchange "+exchange+" can be lost, stuck or parked.", remedy)
 		}
 	}
 }

@@ -18,6 +18,38 @@ import (
 
 // This file checks the routes from the delivery exchange to the users' queues; see package route.
 
+// missingOf returns the objects that the broker lacks. It leaves out a binding if one of its ends is
+// missing or down, because that has a finding of its own.
+func (d *diagnosis) missingOf(objects route.Objects) route.Objects {
+	s := d.snapshot
+	return slices.DeleteFunc(slices.Clone(objects), func(step route.Step) (isFine bool) {
+		switch o := step.(type) {
+		case route.Exchange:
+			_, isFine = s.Exchange[o.Name]
+		case route.Queue:
+			_, isFine = s.Queue[o.Name]
+		case route.Bind:
+			_, hasSource := s.Exchange[o.Source]
+			hasEnds := hasSource && d.isTargetAvailable(broker.RouteBinding(o))
+			isFine = !hasEnds || s.HasBinding(o)
+		}
+		return isFine
+	})
+}
+
+// addMissing adds the finding for a missing object of a route.
+func (d *diagnosis) addMissing(step route.Step, effect, remedy string) {
+	problem := "It does not exist. " + effect
+	switch o := step.(type) {
+	case route.Exchange:
+		d.add(Error, ExchangeMissing, phrase.Exchange(o.Name), problem, remedy)
+	case route.Queue:
+		d.add(Error, QueueMissing, phrase.Queue(o.Name), problem, remedy)
+	case route.Bind:
+		d.add(Error, BindingMissing, describeBinding(broker.RouteBinding(o)), problem, remedy)
+	}
+}
+
 // checkSplitters checks each splitter, and the way from it to the entry queue.
 func (d *diagnosis) checkSplitters() {
 	s := d.snapshot
@@ -25,10 +57,11 @@ func (d *diagnosis) checkSplitters() {
 		queue := s.ExpectedTarget(names)
 		destinations := d.destinationsBoundTo(ladder.ToExchange, names.Splitter())
 		rebind := "A running consumer of the queue repairs the route within two minutes. Otherwise run " + d.bindCommand(queue, destinations) + "."
+		target := broker.Internals.Routes(d.ladder).Of(names)
 		splitter := s.Exchange[names.Splitter()]
-		differences := broker.Compare("type", "direct", splitter.Type)
+		differences := broker.Compare("type", target.Splitter().Kind, splitter.Type)
 		if len(differences) == 0 {
-			differences = broker.CompareArguments(map[string]any{topic.AlternateExchange: names.Input()}, splitter.Arguments)
+			differences = broker.CompareArguments(target.Splitter().Arguments(), splitter.Arguments)
 		}
 		_, queueExists := s.Queue[queue]
 		_, entryExists := s.Entries.Queues[names]
@@ -39,7 +72,7 @@ func (d *diagnosis) checkSplitters() {
 				"If an interrupted `ladder isolate` has left it, finish that with the same version of the command. Otherwise delete this exchange. "+rebind+replayParkedText)
 		case len(destinations) == 0:
 		case queueExists:
-			d.checkInput(names, queue, rebind)
+			d.checkInput(target, queue, rebind)
 		case !entryExists: // otherwise checkEntryWithoutTarget reports the queue
 			d.add(Warning, BindingMissing, phrase.Exchange(splitter.Name),
 				"It leads to no queue, so messages for "+broker.Abbreviate(destinations)+" do not arrive. "+queueGoneText, queueGoneRemedy(queue, destinations))
@@ -49,21 +82,16 @@ func (d *diagnosis) checkSplitters() {
 
 const replayParkedText = " Then run `ladder parking replay`."
 
-// checkInput checks the way from a queue's splitter to its entry queue.
-func (d *diagnosis) checkInput(names entry.Names, queue, rebind string) {
-	s := d.snapshot
-	problem := "It does not exist. Delayed messages for queue " + queue
-	want := ladder.Binding{Source: names.Input(), Destination: names.Queue(), Target: ladder.ToQueue}
-	_, inputExists := s.Exchange[names.Input()]
-	_, entryExists := s.Entries.Queues[names]
+// checkInput reports the first gap on the way from a queue's splitter to its entry queue.
+func (d *diagnosis) checkInput(target route.Target, queue, rebind string) {
+	missing := d.missingOf(append(target.Input(), target.EntryQueue()))
+	effect := "Delayed messages for queue " + queue
 	switch {
-	case !inputExists:
-		d.add(Error, ExchangeMissing, phrase.Exchange(names.Input()),
-			fmt.Sprintf("%s are lost if another queue takes them. Otherwise they stay in their level, and %d of them block it for all destinations.", problem, snapshot.WorkerPrefetch), rebind)
-	case !entryExists:
-		d.add(Error, QueueMissing, phrase.Queue(names.Queue()), problem+" are parked.", rebind+replayParkedText)
-	case d.isTargetAvailable(want) && !slices.Contains(mapSlice(s.Bindings[want.Source], snapshot.BindingOf), want):
-		d.add(Error, BindingMissing, describeBinding(want), problem+" are parked.", rebind+replayParkedText)
+	case len(missing.Exchanges()) > 0: // the input cannot park them
+		effect += fmt.Sprintf(" are lost if another queue takes them. Otherwise they stay in their level, and %d of them block it for all destinations.", snapshot.WorkerPrefetch)
+		d.addMissing(missing[0], effect, rebind)
+	case len(missing) > 0:
+		d.addMissing(missing[0], effect+" are parked.", rebind+replayParkedText)
 	}
 }
 

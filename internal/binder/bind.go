@@ -48,7 +48,7 @@ func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []s
 	defer func() {
 		b.update(func(s *state) { s.bindFailed = err != nil })
 		if err == nil {
-			on.KnownBindings(b.queue.Names.Ladder).AddQueue(b.queue.Name)
+			on.KnownBindings(b.queue.Ladder.Name).AddQueue(b.queue.Name)
 		}
 	}()
 	direct, routed, invalid := b.keysOf("bind", destinations)
@@ -59,7 +59,7 @@ func (b *Binder) bind(ctx context.Context, on *session.Session, destinations []s
 	if err != nil && !errors.Is(err, session.ErrAccessRefused) {
 		return err
 	}
-	if err == nil && b.ladderHasEntries() && !b.IsDeferred() {
+	if err == nil && b.config.HasEntries && !b.IsDeferred() {
 		if err := b.isolateIfNew(ctx, on); err != nil {
 			return err
 		}
@@ -85,7 +85,7 @@ func (b *Binder) BindDestinations(ctx context.Context, on session.Caller, destin
 	direct, routed, invalid := b.keysOf("bind", destinations)
 	if len(routed) > 0 {
 		// Declare nothing for a queue or a ladder that is missing.
-		err := on.Pipeline(ctx, declare.QueueExistsRequest(b.queue.Name), declare.ExchangeExistsRequest(b.queue.Delivery))
+		err := on.Pipeline(ctx, declare.QueueExistsRequest(b.queue.Name), declare.ExchangeExistsRequest(b.queue.Ladder.Delivery))
 		if err := declare.WrapError("bind queue "+b.queue.Name, err); errors.Is(err, session.ErrMissing) {
 			return errors.Join(invalid, err)
 		}
@@ -100,12 +100,12 @@ func (b *Binder) BindDestinations(ctx context.Context, on session.Caller, destin
 // the queue, and the routed ones take the queue's route.
 func (b *Binder) keysOf(verb string, destinations []string) (direct, routed []string, invalid error) {
 	for _, destination := range destinations {
-		switch key, err := b.ladder.BindingKey(destination); {
+		switch key, err := b.config.Ladder.BindingKey(destination); {
 		case err != nil:
 			invalid = errors.Join(invalid, b.destinationError(verb, destination, err))
-		case !b.ladderHasEntries():
+		case !b.config.HasEntries:
 			direct = append(direct, key)
-		case destination == b.entryDestination: // it is bound when the entry queue is declared
+		case destination == b.queue.Names.Address(): // it is bound when the entry queue is declared
 		case entry.IsRetry(destination):
 			direct = append(direct, key)
 		default:
@@ -116,12 +116,7 @@ func (b *Binder) keysOf(verb string, destinations []string) (direct, routed []st
 }
 
 func (b *Binder) retryKey() string {
-	key, _ := b.ladder.BindingKey(b.ladder.RetryDestination(b.queue.Name)) // a retry destination is always valid
-	return key
-}
-
-func (b *Binder) entryKey() string {
-	key, _ := b.ladder.BindingKey(b.entryDestination) // this destination is valid in every ladder
+	key, _ := b.config.Ladder.BindingKey(b.config.Ladder.RetryDestination(b.queue.Name)) // a retry destination is always valid
 	return key
 }
 
@@ -224,9 +219,9 @@ func (b *Binder) Unbind(ctx context.Context, on session.Caller, destinations []s
 		steps = append(steps, []route.Step{b.queue.UnbindDirect(key)})
 	}
 	err := errors.Join(invalid, b.sendAll(ctx, on, "unbind", keys, steps))
-	endsRetries := slices.Contains(direct, b.retryKey()) || slices.Contains(destinations, b.entryDestination)
-	if b.ladderHasEntries() && endsRetries {
-		routed = append(routed, b.entryKey())
+	endsRetries := slices.Contains(direct, b.retryKey()) || slices.Contains(destinations, b.queue.Names.Address())
+	if b.config.HasEntries && endsRetries {
+		routed = append(routed, b.queue.EntryKey())
 	}
 	steps = nil
 	for _, key := range routed {
@@ -234,7 +229,7 @@ func (b *Binder) Unbind(ctx context.Context, on session.Caller, destinations []s
 	}
 	indirect := b.sendAll(ctx, on, "unbind", routed, steps)
 	if errors.Is(indirect, session.ErrAccessRefused) && !b.mayHaveIndirectRoute(ctx, on) {
-		b.logger.Warn("ladder: this user may remove only direct bindings, so the queue stays bound if another user has given it another route",
+		b.config.Logger.Warn("ladder: this user may remove only direct bindings, so the queue stays bound if another user has given it another route",
 			"queue", b.queue.Name, "error", indirect)
 		return err
 	}
@@ -252,7 +247,7 @@ func (b *Binder) mayHaveIndirectRoute(ctx context.Context, on session.Caller) bo
 var errNoEntries = errors.New("the ladder has no entry queues: unbind the queue before it is deleted")
 
 func (b *Binder) warnIfLadderHasNoEntries() {
-	if kind := b.current().facts.Kind; !b.ladderHasEntries() && kind == route.ShortLived {
+	if kind := b.current().facts.Kind; !b.config.HasEntries && kind == route.ShortLived {
 		b.warnBoundDirectly(kind, errNoEntries)
 	}
 }
@@ -264,6 +259,6 @@ func (b *Binder) warnBoundDirectly(kind route.Kind, reason error) {
 		message = "ladder: short-lived queue is bound directly, so its deletion can stop the ladder for all destinations"
 	}
 	b.warnDirectOnce.Do(func() {
-		b.logger.Warn(message, b.hints.Attributes(reason, "queue", b.queue.Name, "reason", suggest.WithRemedy(reason))...)
+		b.config.Logger.Warn(message, b.config.Hints.Attributes(reason, "queue", b.queue.Name, "reason", suggest.WithRemedy(reason))...)
 	})
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/route"
-	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/table"
 )
@@ -24,23 +23,21 @@ type Ladder interface {
 	RetryDestination(queue string) string
 }
 
-// Entries declares the entry queues that one queue can use.
-type Entries struct {
-	// Declare declares the queue's own entry queue.
-	Declare func(context.Context, session.Caller) error
-	// Shared returns the requests that declare the shared entry queue.
-	Shared func() []session.Request
+// Config configures a Binder.
+type Config struct {
+	Ladder     Ladder
+	Target     route.Target
+	HasEntries bool   // the ladder has entry queues
+	Group      *Group // the same for all queues of one Connection
+	AsMismatch MismatchFunc
+	Hints      suggest.Program
+	Logger     *slog.Logger
 }
 
 // A Binder manages the bindings of one queue.
 type Binder struct {
-	ladder           Ladder
-	queue            route.Queue
-	group            *Group
-	entryDestination string // routes retries through the entry queue
-	logger           *slog.Logger
-	hints            suggest.Program
-	entries          *Entries // nil if the ladder has no entry queues
+	config Config
+	queue  route.Target // short for config.Target
 
 	warnDirectOnce  sync.Once
 	warnNoEntryOnce sync.Once
@@ -70,23 +67,18 @@ type state struct {
 	leftGuard route.Bind // the broker has not confirmed its removal
 }
 
-// New returns the Binder of a queue. entries is nil if the ladder has no entry queues.
-func New(l Ladder, queue route.Queue, group *Group, entries *Entries, hints suggest.Program, logger *slog.Logger) *Binder {
+// New returns the Binder of a queue.
+func New(config Config) *Binder {
 	lifetime, stop := context.WithCancel(context.Background())
 	return &Binder{
-		ladder:           l,
-		queue:            queue,
-		group:            group,
-		entryDestination: queue.Names.Address(),
-		entries:          entries,
-		logger:           logger,
-		hints:            hints,
-		checkInterval:    defaultCheckInterval,
-		renewInterval:    defaultRenewInterval,
-		firstRenewal:     defaultFirstRenewal,
-		renewal:          make(Renewal, 1),
-		lifetime:         lifetime,
-		stop:             stop,
+		config:        config,
+		queue:         config.Target,
+		checkInterval: defaultCheckInterval,
+		renewInterval: defaultRenewInterval,
+		firstRenewal:  defaultFirstRenewal,
+		renewal:       make(Renewal, 1),
+		lifetime:      lifetime,
+		stop:          stop,
 	}
 }
 
@@ -153,8 +145,8 @@ func (b *Binder) SetBindErr(err error) {
 		s.bindErr = err
 	})
 	if isFirst {
-		b.logger.Error("ladder: binding the queue failed, messages without a binding are parked",
-			b.hints.Attributes(err, "queue", b.queue.Name, "error", err)...)
+		b.config.Logger.Error("ladder: binding the queue failed, messages without a binding are parked",
+			b.config.Hints.Attributes(err, "queue", b.queue.Name, "error", err)...)
 	}
 }
 

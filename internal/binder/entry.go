@@ -23,7 +23,7 @@ const (
 )
 
 // EntryDestination returns the destination that routes retries through the entry queue.
-func (b *Binder) EntryDestination() string { return b.entryDestination }
+func (b *Binder) EntryDestination() string { return b.queue.Names.Address() }
 
 // HasEntry reports whether the entry queue existed at the last check.
 func (b *Binder) HasEntry() bool { return b.current().entry == entryExists }
@@ -37,8 +37,6 @@ func (b *Binder) RetriesUseEntry() bool {
 	return s.entry == entryExists && !s.avoidEntry
 }
 
-func (b *Binder) ladderHasEntries() bool { return b.entries != nil }
-
 // CheckEntryExists returns nil if the entry queue exists, judging by the exchange of the same name.
 func (b *Binder) CheckEntryExists(ctx context.Context, on session.Caller) error {
 	return session.Explain(on.Pipeline(ctx, declare.ExchangeExistsRequest(b.queue.Names.Queue())))
@@ -46,7 +44,7 @@ func (b *Binder) CheckEntryExists(ctx context.Context, on session.Caller) error 
 
 // UseExistingEntry starts using the entry queue if it exists, for consumers that declare nothing.
 func (b *Binder) UseExistingEntry(ctx context.Context, on *session.Session) error {
-	if !b.ladderHasEntries() {
+	if !b.config.HasEntries {
 		return nil
 	}
 	err := b.recordEntry(b.CheckEntryExists(ctx, on))
@@ -59,11 +57,15 @@ func (b *Binder) declareEntry(ctx context.Context, on session.Caller) error {
 	if b.current().facts.Refused.Entry {
 		return nil
 	}
-	err := b.entries.Declare(ctx, on)
+	err := b.sendEntry(ctx, on)
 	if errors.Is(err, session.ErrMissing) {
 		return err
 	}
 	return b.recordEntry(err)
+}
+
+func (b *Binder) sendEntry(ctx context.Context, on session.Caller) error {
+	return Declare(ctx, on, "declare queue "+b.queue.Names.Queue(), b.queue.Entry(), b.config.AsMismatch)
 }
 
 // DeclareEntry declares the entry queue if the user may bind the queue. An entry queue that does not
@@ -104,7 +106,7 @@ func (b *Binder) AvoidEntry(reason error) {
 // consumer's queue directly. If so, a wildcard binding has copied the retry. Further retries then
 // bypass the entry queue, because the copies would otherwise double with each attempt.
 func (b *Binder) DetectDuplicateRetry(exchange, key string) {
-	if strings.HasSuffix(key, b.entryDestination) && exchange != b.queue.Names.Queue() {
+	if strings.HasSuffix(key, b.queue.Names.Address()) && exchange != b.queue.Names.Queue() {
 		b.AvoidEntry(errors.New("a binding of the queue with a wildcard doubles them"))
 	}
 }
@@ -117,8 +119,8 @@ func (b *Binder) warnIfEntryRefused() {
 
 func (b *Binder) warnNoEntry(reason error) {
 	b.warnNoEntryOnce.Do(func() {
-		b.logger.Warn("ladder: retries use no entry queue, and delay others while the queue is full or down",
-			b.hints.Attributes(reason, "queue", b.queue.Name, "reason", suggest.WithRemedy(reason))...)
+		b.config.Logger.Warn("ladder: retries use no entry queue, and delay others while the queue is full or down",
+			b.config.Hints.Attributes(reason, "queue", b.queue.Name, "reason", suggest.WithRemedy(reason))...)
 	})
 }
 
@@ -127,7 +129,7 @@ func (b *Binder) warnNoEntry(reason error) {
 // stays in use, because retries may be on their way to it. Call DeferEntry before Bind.
 func (b *Binder) DeferEntry(ctx context.Context, on *session.Session, temporary bool) error {
 	var err error
-	if temporary && b.ladderHasEntries() {
+	if temporary && b.config.HasEntries {
 		err = b.CheckEntryExists(ctx, on)
 	}
 	if errors.Is(err, session.ErrMissing) {

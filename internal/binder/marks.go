@@ -90,7 +90,7 @@ func (b *Binder) isolateIfNew(ctx context.Context, on session.Caller) error {
 	if s.entry != entryUnknown || s.facts.Kind != route.Permanent || s.facts.Refused.Entry {
 		return nil
 	}
-	all, err := b.group.allIsolated(ctx, on, b.queue.Names.Ladder)
+	all, err := b.config.Group.allIsolated(ctx, on, b.queue.Ladder.Name)
 	if all {
 		b.ExpectIsolated()
 		if errors.Is(b.CheckEntryExists(ctx, on), session.ErrMissing) {

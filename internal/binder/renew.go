@@ -10,8 +10,6 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/await"
 	"github.com/rabbitladder/ladder/internal/declare"
-	"github.com/rabbitladder/ladder/internal/entry"
-	"github.com/rabbitladder/ladder/internal/route"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/stagger"
 	"github.com/rabbitladder/ladder/internal/suggest"
@@ -72,7 +70,7 @@ func (g *Group) Renew(ladder string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, b := range g.running {
-		if b.queue.Names.Ladder == ladder {
+		if b.queue.Ladder.Name == ladder {
 			b.renewal.Request()
 		}
 	}
@@ -93,9 +91,9 @@ func (g *Group) join(b *Binder) (leave func()) {
 // KeepBound binds the queue repeatedly until ctx ends, in case a binding or the whole ladder was
 // deleted. It never declares the ladder, which an operator may have removed on purpose.
 func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destinations []string) {
-	leave := b.group.join(b)
+	leave := b.config.Group.join(b)
 	defer leave()
-	defer on.KnownBindings(b.queue.Names.Ladder).RemoveQueue(b.queue.Name)
+	defer on.KnownBindings(b.queue.Ladder.Name).RemoveQueue(b.queue.Name)
 	go b.requestRenewals(ctx, on, destinations)
 	for await.Signal(ctx, b.renewal) {
 		done, err := on.AcquireStartSlot(ctx) // Group.Renew can wake hundreds of consumers
@@ -106,7 +104,7 @@ func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destination
 		done()
 		b.update(func(s *state) { s.renewed = true })
 		if ctx.Err() == nil && errors.Is(err, session.ErrMissing) {
-			on.KnownBindings(b.queue.Names.Ladder).Clear()
+			on.KnownBindings(b.queue.Ladder.Name).Clear()
 		}
 		reportable := err == nil || session.Refused(err)
 		if ctx.Err() == nil && reportable {
@@ -118,7 +116,7 @@ func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destination
 // requestRenewals requests a renewal whenever one is due, the last one has failed, or the check of
 // the route fails.
 func (b *Binder) requestRenewals(ctx context.Context, on *session.Session, destinations []string) {
-	slot := b.group.renewals.Join(b.renewalCalls(destinations))
+	slot := b.config.Group.renewals.Join(b.renewalCalls(destinations))
 	defer slot.Leave()
 	if s := b.current(); s.route.HasSplitter() && !s.renewed {
 		first := time.AfterFunc(b.firstRenewal, b.renewal.Request)
@@ -149,45 +147,38 @@ func (b *Binder) requestRenewals(ctx context.Context, on *session.Session, desti
 // exist. The last request is for an exchange, because only that request gets an answer, and
 // answering for a queue makes the broker count its messages.
 func (b *Binder) checkRoute(ctx context.Context, on *session.Session) bool {
-	queue, exchange := declare.QueueExistsRequest, declare.ExchangeExistsRequest
-	var requests []session.Request
 	s := b.current()
+	objects := b.queue.ForDestinations(s.route)
 	if s.entry == entryExists {
-		requests = append(requests, queue(b.queue.Names.Queue()), exchange(b.queue.Names.Queue()))
+		objects = slices.Concat(b.queue.Entry(), objects)
 	}
-	if s.route.HasSplitter() {
-		requests = append(requests, exchange(b.queue.Names.Input()), exchange(b.queue.Names.Splitter()))
+	var requests []session.Request
+	for _, q := range objects.Queues() {
+		requests = append(requests, declare.QueueExistsRequest(q.Name))
 	}
-	if s.route == route.Shared {
-		shared := entry.SharedQueue(b.queue.Names.Ladder)
-		input := entry.SharedInput(b.queue.Names.Ladder)
-		requests = append(requests, queue(shared), exchange(shared), exchange(input), exchange(b.queue.Names.Presence()))
+	for _, name := range append(objects.ExchangeNames(), b.queue.Ladder.Delivery) {
+		requests = append(requests, declare.ExchangeExistsRequest(name))
 	}
-	requests = append(requests, exchange(b.queue.Delivery))
 	err := session.Explain(on.Pipeline(session.InBackground(ctx), requests...))
 	if ctx.Err() == nil && errors.Is(err, session.ErrMissing) {
-		on.KnownBindings(b.queue.Names.Ladder).RemoveQueue(b.queue.Name)
-		b.logger.Warn("ladder: part of the queue's route was deleted, binding again; messages may have been parked, or deleted with an entry queue",
-			"queue", b.queue.Name, "missing", err, suggest.Key, b.hints.Command("status"))
+		on.KnownBindings(b.queue.Ladder.Name).RemoveQueue(b.queue.Name)
+		b.config.Logger.Warn("ladder: part of the queue's route was deleted, binding again; messages may have been parked, or deleted with an entry queue",
+			"queue", b.queue.Name, "missing", err, suggest.Key, b.config.Hints.Command("status"))
 	}
 	return err == nil
 }
 
 // renewalCalls returns the most writes that a renewal makes if nothing is missing.
 func (b *Binder) renewalCalls(destinations []string) int {
-	const (
-		entryBindings = 2
-		routeBindings = 2
-		marks         = 1
-	)
+	const marks = 1
 	direct, routed, _ := b.keysOf("bind", destinations)
 	calls := 1 + len(direct)
-	if b.ladderHasEntries() {
-		calls += entryBindings
+	if b.config.HasEntries {
+		calls += len(b.queue.Entry().Bindings())
 	}
 	if len(routed) > 0 {
 		plan := b.queue.Plan(b.current().facts, routed)
-		calls += marks + routeBindings + len(slices.Concat(plan.Keys...))
+		calls += marks + len(plan.Prepare.Bindings()) + len(slices.Concat(plan.Keys...))
 	}
 	return calls
 }
@@ -197,12 +188,10 @@ func (b *Binder) renewEntry(ctx context.Context, on session.Caller) error {
 	if !b.HasEntry() {
 		return b.declareEntry(ctx, on)
 	}
-	name := b.queue.Names.Queue()
-	bindings := []session.Request{declare.BindRequest(b.queue.Delivery, b.entryKey(), name), declare.BindRequest(name, "", b.queue.Name)}
-	return declare.Batch(ctx, on, "bind queue "+name, bindings, func() error {
+	return declare.Batch(ctx, on, "bind queue "+b.queue.Names.Queue(), bindingRequests(b.queue.Entry()), func() error {
 		err := b.declareEntry(ctx, on)
 		// Another program may have given the queue a splitter. Otherwise the input is missing.
-		_ = on.Pipeline(ctx, declare.BindRequest(b.queue.Names.Input(), "", name))
+		_ = on.Pipeline(ctx, bindingRequests(b.queue.Input())...)
 		return err
 	})
 }

@@ -16,11 +16,61 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// This file sends the steps of a route.Plan.
+// This file sends the steps of package route.
 
 // Send sends steps in one round trip.
 func Send(ctx context.Context, on session.Caller, steps []route.Step) error {
 	return on.Pipeline(ctx, requestsFor(on, steps)...)
+}
+
+// A MismatchFunc describes the broker's refusal of an object that exists with other arguments. The
+// kind is "queue" or "exchange". The function returns other errors unchanged.
+type MismatchFunc func(err error, kind, name string, arguments map[string]any) error
+
+// Declare declares objects in one round trip. If the broker refuses one of them, Declare repeats the
+// steps one at a time, so that the error names that object.
+func Declare(ctx context.Context, on session.Caller, operation string, objects route.Objects, asMismatch MismatchFunc) error {
+	return declare.Batch(ctx, on, operation, requestsFor(on, objects), func() error {
+		return on.Do(ctx, func(ch *amqp.Channel) error {
+			var calls []declare.Step
+			for _, step := range objects {
+				calls = append(calls, namedCall(ch, step, asMismatch))
+			}
+			return declare.Run(ctx, calls)
+		})
+	})
+}
+
+func namedCall(ch *amqp.Channel, step route.Step, asMismatch MismatchFunc) declare.Step {
+	send := func() error { return request(step)(ch, false) }
+	declaration := func(kind, name string, arguments map[string]any) declare.Step {
+		return declare.NewStep("declare "+kind+" "+name, func() error { return asMismatch(send(), kind, name, arguments) })
+	}
+	switch s := step.(type) {
+	case route.Exchange:
+		return declaration("exchange", s.Name, s.Arguments())
+	case route.Queue:
+		return declaration("queue", s.Name, s.Arguments())
+	case route.Bind:
+		if s.ToExchange {
+			return declare.NewStep("bind exchange "+s.Destination, send)
+		}
+		return declare.NewStep("bind queue "+s.Destination, send)
+	}
+	panic(fmt.Sprintf("ladder: %T declares nothing", step))
+}
+
+// RenewBindings makes the bindings among objects again. It leaves the connection open if the broker
+// is slow to answer.
+func RenewBindings(ctx context.Context, on *session.Session, objects route.Objects) error {
+	return on.PipelineBestEffort(ctx, bindingRequests(objects)...)
+}
+
+func bindingRequests(objects route.Objects) (requests []session.Request) {
+	for _, binding := range objects.Bindings() {
+		requests = append(requests, request(binding))
+	}
+	return requests
 }
 
 // sendPlan sends all steps of a plan but its Finish.
@@ -51,8 +101,8 @@ func (b *Binder) sendKeyByKey(ctx context.Context, on session.Caller, plan route
 // preparation returns the requests that declare the objects of a plan's route.
 func (b *Binder) preparation(on session.Caller, plan route.Plan) []session.Request {
 	requests := requestsFor(on, plan.Prepare)
-	if plan.Route == route.Shared {
-		return slices.Concat([]session.Request{declare.ExchangeExistsRequest(b.queue.Delivery)}, b.entries.Shared(), requests)
+	if plan.Route == route.Shared { // the shared entry queue must not be declared for a missing ladder
+		return slices.Insert(requests, 0, declare.ExchangeExistsRequest(b.queue.Ladder.Delivery))
 	}
 	return requests
 }
@@ -87,7 +137,7 @@ func (b *Binder) destinationError(verb, destination string, err error) error {
 
 // destinationOf is the inverse of BindingKey.
 func (b *Binder) destinationOf(key string) string {
-	example, _ := b.ladder.BindingKey("x")
+	example, _ := b.config.Ladder.BindingKey("x")
 	return strings.TrimPrefix(key, strings.TrimSuffix(example, "x"))
 }
 
@@ -150,7 +200,10 @@ func request(step route.Step) session.Request {
 	return func(ch *amqp.Channel, noWait bool) error {
 		switch s := step.(type) {
 		case route.Exchange:
-			return ch.ExchangeDeclare(s.Name, s.Kind, !s.Transient, s.AutoDelete, true, noWait, amqp.Table{"alternate-exchange": s.Alternate})
+			return ch.ExchangeDeclare(s.Name, s.Kind, !s.Transient, s.AutoDelete, true, noWait, s.Arguments())
+		case route.Queue:
+			_, err := ch.QueueDeclare(s.Name, true, false, false, noWait, s.Arguments())
+			return err
 		case route.Bind:
 			if s.ToExchange {
 				return ch.ExchangeBind(s.Destination, s.Key, s.Source, noWait, nil)

@@ -2,8 +2,8 @@ package entry
 
 import "strings"
 
-// A user's exchange can have an entry queue too. Ladder.exchangeObjects in the root package shows
-// how the objects that this file names are connected.
+// A user's exchange can have an entry queue too. route.Ladder.ToExchange shows how the objects
+// that this file names are connected.
 
 const (
 	// exchangeID starts the id of an exchange's Names. The exchange's name follows unchanged,

@@ -15,8 +15,9 @@ import (
 )
 
 var (
-	names = entry.Of("l", "q")
-	queue = route.Queue{Name: "q", Names: names, Levels: 2, Delivery: "l.delivery", Unroutable: "l.unroutable"}
+	names  = entry.Of("l", "q")
+	ladder = route.Ladder{Name: "l", Levels: 2, Delivery: "l.delivery", Unroutable: "l.unroutable"}
+	queue  = ladder.To("q")
 
 	destinations = []string{"a", "b.c", "d"}
 )
@@ -33,14 +34,10 @@ type model struct {
 
 func newModel() *model {
 	m := &model{exchanges: map[string]route.Exchange{}, bindings: map[route.Bind]bool{}}
-	shared := entry.SharedQueue(names.Ladder)
-	input := entry.SharedInput(names.Ladder)
+	m.apply(ladder.SharedEntry()...)
 	m.apply(
-		route.Exchange{Name: queue.Delivery, Kind: "topic"},
-		route.Exchange{Name: shared, Kind: "topic"},
-		route.Exchange{Name: input, Kind: "fanout"},
-		route.Bind{Source: input, Destination: shared},
-		route.Bind{Source: queue.Delivery, Key: "#", Destination: shared},
+		route.Exchange{Name: ladder.Delivery, Kind: "topic"},
+		route.Bind{Source: ladder.Delivery, Key: "#", Destination: entry.SharedQueue(ladder.Name)},
 	)
 	return m
 }
@@ -85,7 +82,7 @@ func (m *model) queuesFor(exchange, key string) map[string]bool {
 // ways returns the first queue of each way by which a message reaches the user's queue.
 func (m *model) ways(key string) (ways []string) {
 	shared := entry.SharedQueue(names.Ladder)
-	for first := range m.queuesFor(queue.Delivery, key) {
+	for first := range m.queuesFor(ladder.Delivery, key) {
 		if first != shared || m.queuesFor(shared, key)[queue.Name] {
 			ways = append(ways, first)
 		}
@@ -184,7 +181,7 @@ func TestWholePlanLeavesOneRoute(t *testing.T) {
 			}
 			if p.Route.HasSplitter() {
 				require.Len(t, m.ways("0.0."+destination), 1, "seed %d", seed)
-				require.Equal(t, !m.isolated, m.queuesFor(queue.Delivery, "0.0."+destination)[queue.Name], "seed %d", seed)
+				require.Equal(t, !m.isolated, m.queuesFor(ladder.Delivery, "0.0."+destination)[queue.Name], "seed %d", seed)
 			}
 		}
 	}

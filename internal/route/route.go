@@ -1,5 +1,5 @@
-// Package route decides how a queue gets its messages from a ladder's delivery exchange, and which
-// bindings to add and remove for that. It does no I/O.
+// Package route decides how a queue gets its messages from a ladder's delivery exchange. It lists the
+// objects of each route, and the bindings to add and remove for it. It does no I/O.
 //
 // A level waits until each queue confirms a message, so a queue that is full, down or deleted can
 // stop the level. Only a delayed message comes from a level, and the routing key of an undelayed
@@ -46,6 +46,9 @@ const (
 
 // HasSplitter reports whether the route passes through the queue's splitter.
 func (r Route) HasSplitter() bool { return r == Split || r == Isolated }
+
+// UsesEntry reports whether the route passes through the queue's own entry queue.
+func (r Route) UsesEntry() bool { return r.HasSplitter() || r == EntryOnly }
 
 // A Kind says which route suits a queue that has none yet.
 type Kind int

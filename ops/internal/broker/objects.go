@@ -6,6 +6,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/route"
 )
 
 // TopologyWithParking returns l.Topology, including the queue and the exchange that park unroutable
@@ -34,12 +35,19 @@ func MergeTopologies(a, b ladder.Topology) ladder.Topology {
 // HasEntries reports whether l supports entry queues, the buffers in front of consumers' queues.
 func HasEntries(l *ladder.Ladder) bool { return l.EntryQueue("any") != "" }
 
-// EntryArguments returns the arguments of an entry queue that dead-letters to an exchange. The
-// ladder must support entry queues.
-func EntryArguments(l *ladder.Ladder, exchange string) map[string]any {
-	arguments := Internals.EntryObjects(l, "any").Queues[0].Arguments
-	arguments["x-dead-letter-exchange"] = exchange
-	return arguments
+// RouteBinding converts a binding of a route.
+func RouteBinding(b route.Bind) ladder.Binding {
+	target := ladder.ToQueue
+	if b.ToExchange {
+		target = ladder.ToExchange
+	}
+	return ladder.Binding{Source: b.Source, Destination: b.Destination, Target: target, Key: b.Key}
+}
+
+// ExchangePrefixes returns how the names of the exchanges in front of the users' queues begin. The
+// names of the shared entry's exchanges and of the presence exchanges begin with one of these too.
+func ExchangePrefixes(l *ladder.Ladder) []string {
+	return Internals.Routes(l).Of(entry.Names{Ladder: l.String()}).Objects(route.Split).ExchangeNames()
 }
 
 // Bypass names the exchange that an interrupted change of a queue's route may have left on the
@@ -51,10 +59,9 @@ func Bypass(names entry.Names) string {
 // ExchangesBefore returns the names of the ladder's exchanges in front of a user's exchange, in the
 // order in which a message passes them. Delete them in this order too, or a message could reach
 // only the sink. If exchange is "", the result has the prefixes of all such names.
-func ExchangesBefore(l *ladder.Ladder, exchange string) (names []string) {
-	for _, e := range slices.Backward(Internals.ExchangeObjects(l, exchange).Exchanges) {
-		names = append(names, e.Name)
-	}
+func ExchangesBefore(l *ladder.Ladder, exchange string) []string {
+	names := Internals.Routes(l).ToExchange(exchange).ExchangeNames()
+	slices.Reverse(names)
 	return names
 }
 

@@ -13,10 +13,12 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/internal/binder"
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/route"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
@@ -372,18 +374,17 @@ func (c *Cleanup) deleteMarks(ctx context.Context, s *session.Session, e snapsho
 // neither the target's name nor a permission for the target.
 func (c *Cleanup) restoreEntryQueue(ctx context.Context, s *session.Session, names entry.Names) error {
 	name := names.Queue()
-	err := s.Do(ctx, func(ch *amqp.Channel) error {
-		_, err := ch.QueueDeclare(name, true, false, false, false, broker.EntryArguments(c.Ladder, name))
-		return err
-	})
-	if err != nil {
+	target := broker.Internals.Routes(c.Ladder).Of(names)
+	if err := binder.Send(ctx, s, []route.Step{target.EntryQueue()}); err != nil {
 		return broker.WrapError(ctx, "declare queue "+name, session.Explain(err))
 	}
-	retries, _ := c.Ladder.BindingKey(names.Address()) // this destination is valid in every ladder
-	c.removedBindings[name] = []management.Binding{
-		{Source: names.Input(), Destination: name, DestinationType: string(ladder.ToQueue)},
-		{Source: c.Ladder.DeliveryExchange(), Key: retries, Destination: name, DestinationType: string(ladder.ToQueue)},
+	var lost []management.Binding
+	for _, b := range slices.Concat(target.Input(), target.Entry()).Bindings() {
+		if b.Destination == name {
+			lost = append(lost, management.Binding{Source: b.Source, Key: b.Key, Destination: name, DestinationType: string(ladder.ToQueue)})
+		}
 	}
+	c.removedBindings[name] = lost
 	return c.restoreBindings(ctx, s, name)
 }
 

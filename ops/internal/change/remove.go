@@ -36,10 +36,11 @@ func ListEntries(ctx context.Context, client *broker.Client) (found EntryObjects
 		return EntryObjects{}, fmt.Errorf("%w: the management URL is missing: AMQP does not list queues", ladder.ErrInvalidConfig)
 	}
 	all := entry.Names{Ladder: client.Ladder.String()}
-	perQueue := namesFrom(
-		all.Queue(), all.Splitter(), all.Input(), broker.Bypass(all),
-		string(all.Isolated()), string(all.Paused()), string(all.PauseHint()), all.PauseNote(),
-		all.Ladder+strings.TrimSuffix(wire.ReplayInfix, "-"))
+	others := []string{
+		broker.Bypass(all), string(all.Isolated()), string(all.Paused()), string(all.PauseHint()), all.PauseNote(),
+		all.Ladder + strings.TrimSuffix(wire.ReplayInfix, "-"),
+	}
+	perQueue := namesFrom(append(broker.ExchangePrefixes(client.Ladder), others...)...)
 	exchanges, err := client.Management.Exchanges(ctx, client.VHost, perQueue.String())
 	if err != nil {
 		return EntryObjects{}, err

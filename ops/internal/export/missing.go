@@ -7,6 +7,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/route"
 	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/topic"
@@ -31,21 +32,17 @@ func (f *File) Missing() (internal []Exchange, others []Reference) {
 			continue
 		}
 		seen[r] = true
-		if shared, ok := sharedEntryExchange(r); ok {
-			internal = append(internal, shared)
-		} else if names, ok := ownerOfSplitter(r); ok && !f.marks[r] {
-			internal = append(internal, Exchange{
-				Reference:  r,
-				Kind:       "direct",
-				Arguments:  map[string]any{topic.AlternateExchange: names.Input()},
-				AutoDelete: true,
-			})
-			// The input has no binding if its entry queue was deleted, but must still park messages.
-			missing = append(missing, Reference{r.kind, r.VHost, names.Input()})
+		splitter, isSplitter := ownerOfSplitter(r)
+		isMark := isSplitter && f.marks[r]
+		if e, ok := routeExchange(r); ok && !isMark {
+			internal = append(internal, Exchange{Reference: r, Kind: e.Kind, Arguments: e.Arguments(), AutoDelete: e.AutoDelete})
+			if isSplitter { // the input has no binding if its entry queue was deleted, but must still park messages
+				missing = append(missing, Reference{r.kind, r.VHost, splitter.Input()})
+			}
 		} else if arguments, ours := argumentsOfInternalExchange(r.Name); ours && r.kind == ladder.ToExchange {
 			// The exchange that marks a queue as paused is auto-delete if a timer ends the pause.
-			timer, isMark := entry.TimerOfMark(r.Name)
-			hasTimer := isMark && f.defined[Reference{ladder.ToQueue, r.VHost, timer}]
+			timer, isPause := entry.TimerOfMark(r.Name)
+			hasTimer := isPause && f.defined[Reference{ladder.ToQueue, r.VHost, timer}]
 			internal = append(internal, Exchange{
 				Reference:  r,
 				Kind:       "fanout",
@@ -68,26 +65,41 @@ var (
 	foreignPause = regexp.MustCompile(`^(nsb\.v2|(?:.+?_)?celery_delayed)\.(?:level|echo)-paused[.-]`)
 )
 
-// argumentsOfInternalExchange returns the arguments of the named exchange. The result ours is false
-// if the exchange is not an internal fanout exchange of a ladder.
-func argumentsOfInternalExchange(name string) (arguments map[string]any, ours bool) {
+// laddersIn returns the names of the ladders that an object with this name could belong to.
+func laddersIn(name string) (ladders []string) {
 	for _, at := range ownObject.FindAllStringIndex(name, -1) {
-		l := name[:at[1]-1]
-		unroutable := l + ".unroutable"
-		names, ok := entry.Owner(l, name)
-		// With an empty exchange name, these names are prefixes. A fork has "~" before the ladder.
-		ofExchange := entry.OfExchange(l, "")
-		fork := entry.OfExchange(strings.TrimPrefix(l, "~"), "").Fork()
-		bypass := broker.Bypass(entry.Names{Ladder: l})
-		switch {
-		case strings.HasPrefix(name, ofExchange.Queue()) || strings.HasPrefix(name, fork):
-			return nil, true
-		case ok && name == names.Queue(), ok && name == names.Input(), strings.HasPrefix(name, ofExchange.Link()):
-			return map[string]any{topic.AlternateExchange: unroutable}, true
-		case strings.HasPrefix(name, bypass):
-			mark := entry.Names{Ladder: l}.Splitter() + strings.TrimPrefix(name, bypass)
-			return map[string]any{topic.AlternateExchange: mark}, true
-		case ok || name == unroutable || name == string(entry.AllIsolated(l)):
+		ladders = append(ladders, name[:at[1]-1])
+	}
+	return ladders
+}
+
+func unroutableOf(ladderName string) string { return ladderName + ".unroutable" }
+
+// routeExchange returns the definition of r, if r is an exchange on a route of any ladder.
+func routeExchange(r Reference) (route.Exchange, bool) {
+	if r.kind != ladder.ToExchange {
+		return route.Exchange{}, false
+	}
+	// A fork has "~" before the ladder.
+	for _, l := range slices.Concat(laddersIn(r.Name), laddersIn(strings.TrimPrefix(r.Name, "~"))) {
+		routes := route.Ladder{Name: l, Unroutable: unroutableOf(l)}
+		if e, ok := routes.FindExchange(r.Name); ok {
+			return e, true
+		}
+	}
+	return route.Exchange{}, false
+}
+
+// argumentsOfInternalExchange returns the arguments of an exchange that is on no route. The result
+// ours is false if the exchange is not an internal fanout exchange of a ladder.
+func argumentsOfInternalExchange(name string) (arguments map[string]any, ours bool) {
+	for _, l := range laddersIn(name) {
+		_, isMark := entry.Owner(l, name)
+		all := entry.Names{Ladder: l}
+		if id, isBypass := strings.CutPrefix(name, broker.Bypass(all)); isBypass {
+			return map[string]any{topic.AlternateExchange: all.Splitter() + id}, true
+		}
+		if isMark || name == unroutableOf(l) || name == string(entry.AllIsolated(l)) {
 			return nil, true
 		}
 	}
@@ -96,23 +108,6 @@ func argumentsOfInternalExchange(name string) (arguments map[string]any, ours bo
 
 // sharedEntryPattern matches an exchange on the way to short-lived queues, and captures its ladder.
 var sharedEntryPattern = regexp.MustCompile(`^(.+?` + strings.TrimSuffix(broker.SizePattern, `\.`) + `)` + regexp.QuoteMeta(entry.SharedInfix))
-
-// sharedEntryExchange returns the definition of an exchange on the way to short-lived queues.
-func sharedEntryExchange(r Reference) (Exchange, bool) {
-	found := sharedEntryPattern.FindStringSubmatch(r.Name)
-	if found == nil || r.kind != ladder.ToExchange {
-		return Exchange{}, false
-	}
-	switch l := found[1]; r.Name {
-	case entry.SharedQueue(l):
-		return Exchange{r, "topic", nil, false}, true
-	case entry.SharedInput(l):
-		return Exchange{r, "fanout", map[string]any{topic.AlternateExchange: l + ".unroutable"}, false}, true
-	default:
-		_, ok := entry.ParsePresence(l, r.Name)
-		return Exchange{r, "direct", map[string]any{topic.AlternateExchange: entry.SharedInput(l)}, true}, ok
-	}
-}
 
 // isOrphanedPresence reports whether r is the presence exchange of a queue that the file lacks, such
 // as an exclusive one. Restored without its queue, the exchange would keep messages from being
@@ -145,8 +140,8 @@ func ownerOfSplitter(r Reference) (entry.Names, bool) {
 	if r.kind != ladder.ToExchange || !strings.Contains(r.Name, entry.Names{}.Splitter()) { // spares most names the slow pattern
 		return entry.Names{}, false
 	}
-	for _, at := range ownObject.FindAllStringIndex(r.Name, -1) {
-		if names, ok := entry.Owner(r.Name[:at[1]-1], r.Name); ok {
+	for _, l := range laddersIn(r.Name) {
+		if names, ok := entry.Owner(l, r.Name); ok {
 			return names, r.Name == names.Splitter()
 		}
 	}

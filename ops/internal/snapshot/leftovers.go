@@ -135,7 +135,7 @@ func isIdle(q management.Queue) bool {
 // listEntryExchanges lists the exchanges in front of the users' queues, with the presence exchanges.
 func listEntryExchanges(ctx context.Context, client *broker.Client) ([]string, error) {
 	all := entry.Names{Ladder: client.Ladder.String()}
-	prefixes := []string{all.Queue(), all.Splitter(), all.Input(), string(all.Isolated())}
+	prefixes := append(broker.ExchangePrefixes(client.Ladder), string(all.Isolated()))
 	for i, prefix := range prefixes {
 		prefixes[i] = regexp.QuoteMeta(prefix)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/route"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
@@ -106,24 +107,19 @@ func (r *Resolver) liveBindings(ctx context.Context, client *broker.Client) ([]m
 func (r *Resolver) readExchanges(ctx context.Context, client *broker.Client, delivery []management.Binding) error {
 	s := New()
 	s.Bindings[r.ladder.DeliveryExchange()] = delivery
-	isMissing := func(want ladder.Binding) bool {
-		return !slices.ContainsFunc(s.Bindings[want.Source], func(b management.Binding) bool { return BindingOf(b) == want })
-	}
+	isMissing := func(want route.Bind) bool { return !s.HasBinding(want) }
 	for _, b := range delivery {
 		names, _ := entry.Parse(b.Destination)
 		exchange := names.Exchange()
 		if exchange == "" {
 			continue
 		}
-		objects := broker.Internals.ExchangeObjects(r.ladder, exchange)
-		sources := []string{exchange}
-		for _, e := range objects.Exchanges {
-			sources = append(sources, e.Name)
-		}
+		objects := broker.Internals.Routes(r.ladder).ToExchange(exchange)
+		sources := append(objects.ExchangeNames(), exchange)
 		if err := readBindings(ctx, client, s, sources); err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(objects.Bindings, isMissing) {
+		if !slices.ContainsFunc(objects.Bindings(), isMissing) {
 			r.exchanges[exchange] = len(s.Bindings[exchange]) > 0 || showsAlternate(ctx, client, exchange)
 		}
 	}

@@ -49,7 +49,7 @@ func TestInspectedExchangeIsHealthy(t *testing.T) {
 	s.healthy()
 
 	setPolicy("queues", `x\.parking$`, false, map[string]any{"expires": 3600_000, "max-length": 5, "overflow": "reject-publish"})(s)
-	for _, q := range inside.Of(s.ladder).ExchangeObjects(s.ladder, "x.parking").Queues {
+	for _, q := range inside.Of(s.ladder).Routes(s.ladder).ToExchange("x.parking").Queues() {
 		s.findsSaying(ops.PolicyExpires, "", q.Name)
 		s.findsSaying(ops.PolicyMaxLength, "", q.Name)
 	}
@@ -67,17 +67,17 @@ func TestInspectedExchangeLacksObjects(t *testing.T) {
 		assert.Equal(t, ops.Error, f.Severity)
 		assert.Regexp(t, "declare --exchange events`.*parking replay --exchange events`", f.Remedy)
 	}
-	objects := inside.Of(s.ladder).ExchangeObjects(s.ladder, "events")
+	objects := inside.Of(s.ladder).Routes(s.ladder).ToExchange("events")
 	check(ops.ExchangeMissing, "exchange events", deleteExchange("events"))
-	for _, e := range objects.Exchanges {
+	for _, e := range objects.Exchanges() {
 		check(ops.ExchangeMissing, "exchange "+e.Name, deleteExchange(e.Name))
 	}
-	for _, q := range objects.Queues {
+	for _, q := range objects.Queues() {
 		check(ops.QueueMissing, "queue "+q.Name, deleteQueue(q.Name))
 	}
-	for _, b := range objects.Bindings {
+	for _, b := range objects.Bindings() {
 		harm := unbind(b.Destination, b.Source, b.Key)
-		if b.Target == ladder.ToExchange {
+		if b.ToExchange {
 			harm = func(s *site) {
 				s.do(func(ch *amqp.Channel) error { return ch.ExchangeUnbind(b.Destination, b.Key, b.Source, false, nil) })
 			}

@@ -176,7 +176,7 @@ func TestExchangeDropsUnroutableMessages(t *testing.T) {
 				s.delay(p, "order.created", 1)
 				fixture.RequireOnTime(t, got.WaitFor(t, round))
 			}
-			for _, queue := range fixture.Internals.ExchangeObjects(l, "events").Queues {
+			for _, queue := range fixture.Internals.Routes(l).ToExchange("events").Queues() {
 				fixture.WaitForCount(t, s.url, queue.Name, 0)
 			}
 			assert.Zero(t, fixture.MessagesIn(t, s.ch, "graveyard"))
@@ -228,8 +228,8 @@ func TestExchangeNeedsAFixedNumberOfObjects(t *testing.T) {
 		}
 	}
 	s.collect(queues...).WaitFor(t, 10*len(queues))
-	added := fixture.Internals.ExchangeObjects(s.ladder, "amq.topic")
-	assert.Len(t, s.objects(), len(before)+len(added.Exchanges)+len(added.Queues))
+	added := fixture.Internals.Routes(s.ladder).ToExchange("amq.topic")
+	assert.Len(t, s.objects(), len(before)+len(added.Exchanges())+len(added.Queues()))
 }
 
 func TestExchangeDeletedAndDeclaredAgain(t *testing.T) {
@@ -271,7 +271,7 @@ func TestExchangeDeletedAndDeclaredAgain(t *testing.T) {
 	got.WaitFor(t, len(watching))
 
 	// If the exchange is replaced between two checks, only its binding is missing, and is renewed.
-	link := fixture.Internals.ExchangeObjects(s.ladder, "events").Bindings[0].Source
+	link := fixture.Internals.Routes(s.ladder).ToExchange("events").Bindings()[0].Source
 	require.NoError(t, s.ch.ExchangeUnbind("events", "", link, false, nil))
 	require.True(t, testwait.Poll(testwait.Limit, func() bool {
 		s.delay(unaware, "order.created", 1)
