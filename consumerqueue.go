@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
-	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -25,11 +24,7 @@ func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.Qu
 		c.holds.recorder.Store(c.worker.recorder)
 	}
 	info, err := c.examine(ctx, on)
-	switch {
-	case err != nil:
-	case c.config.Passive:
-		err = c.binder.UseExistingEntry(ctx, on)
-	default:
+	if err == nil {
 		err = c.setUpRoutes(ctx, on, info)
 	}
 	if err != nil {
@@ -46,7 +41,6 @@ func (c *Consumer) declare(ctx context.Context, on *session.Session) (declare.Qu
 // consumer is passive or the queue belongs to another program.
 func (c *Consumer) examine(ctx context.Context, on *session.Session) (info declare.QueueInfo, err error) {
 	if !c.config.Passive {
-		c.binder.ForgetRefusals()
 		mayCreate := !c.examiner.IsForeign() && !c.expectsQueue.Load() // creating it would hide a loss
 		info, err = c.examiner.Examine(ctx, on, mayCreate)
 		if errors.Is(err, declare.ErrQueueGone) && !c.examiner.IsForeign() && c.expectsQueue.Swap(false) {
@@ -66,37 +60,17 @@ func (c *Consumer) examine(ctx context.Context, on *session.Session) (info decla
 // The entry queue buffers messages in front of the consumer's queue. If the consumer's queue is
 // temporary, the other two are usually declared only when a message first needs them.
 func (c *Consumer) setUpRoutes(ctx context.Context, on *session.Session, info declare.QueueInfo) error {
-	if c.ladder.config.QueueType == Quorum { // classic levels wait for no confirms, so no queue can stop them
-		c.binder.SetKind(binder.KindOf(info))
-	}
-	err := c.binder.DeferEntry(ctx, on, info.Temporary)
-	if err == nil && (!info.Temporary || c.mayDeadLetterToFailed(info)) {
-		err = on.SetUp(ctx, c.worker.failedQueue)
-	}
-	if err != nil {
-		return err
-	}
-	return c.bind(ctx, on)
-}
-
-// bind binds the consumer's queue, and declares the ladder again if the ladder is missing.
-func (c *Consumer) bind(ctx context.Context, on *session.Session) error {
-	began := time.Now()
-	err := c.binder.Start(ctx, on, c.config.Destinations)
-	if errors.Is(err, ErrTopologyMissing) {
-		if err = on.SetUpAgain(ctx, c.worker.publisher.builder.ladderSetup, began, err); err == nil {
-			err = c.binder.Start(ctx, on, c.config.Destinations)
+	needsFailedQueue := !info.Temporary || c.mayDeadLetterToFailed(info)
+	if needsFailedQueue && !c.config.Passive {
+		if err := on.SetUp(ctx, c.worker.failedQueue); err != nil {
+			return err
 		}
 	}
-	rebindRefused := c.subscriber.WasReady() && session.Refused(err)
-	if rebindRefused || errors.Is(err, binder.ErrOtherRoute) {
-		c.binder.SetBindErr(err)
-		return nil // better to consume without some bindings than not at all
-	}
-	if err == nil {
-		c.binder.SetBindErr(nil)
-	}
-	return err
+	return c.binder.Start(ctx, on, binder.Consumer{
+		Queue:       info,
+		LadderSetup: c.worker.publisher.builder.ladderSetup,
+		WasReady:    c.subscriber.WasReady(),
+	})
 }
 
 // mayDeadLetterToFailed reports whether the broker might dead-letter messages to the failed queue,
@@ -116,25 +90,6 @@ func (c *Consumer) checkType(ctx context.Context, on *session.Session) (classic 
 		err = fmt.Errorf("%w: queue %s is a stream, which cannot requeue messages: use a classic or quorum queue", ErrInvalidConfig, c.config.Queue)
 	}
 	return classic, err
-}
-
-// finishDeclare ends the work that declare has left for later.
-func (c *Consumer) finishDeclare(ctx context.Context, on *session.Session) {
-	c.binder.Finish(ctx, on, c.config.Destinations)
-}
-
-// keepBound binds the queue again from time to time, until ctx ends.
-func (c *Consumer) keepBound(ctx context.Context, on *session.Session) {
-	c.binder.KeepBound(ctx, on, c.config.Destinations)
-}
-
-// respectsIsolation reports whether the consumer would avoid binding its queue directly if the
-// queue had a splitter. A direct binding would deliver each delayed message twice.
-func (c *Consumer) respectsIsolation() bool {
-	if c.binder.HasEntry() || c.binder.IsDeferred() {
-		return true
-	}
-	return c.config.Passive && c.ladder.hasEntryQueues()
 }
 
 // maxArgumentsBytes keeps a queue's arguments within the smallest possible frame_max, 4 KiB.

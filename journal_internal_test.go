@@ -16,7 +16,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rabbitladder/ladder/internal/binder"
 	"github.com/rabbitladder/ladder/internal/confirm"
 	"github.com/rabbitladder/ladder/internal/consume"
 	"github.com/rabbitladder/ladder/internal/journal"
@@ -77,7 +76,7 @@ func recordNotes(t *testing.T, byKey bool, f func(w *recordedWorker)) notesByKin
 		publisher, err := internals{}.NewPublisher(l, PublisherConfig{}, r)
 		require.NoError(t, err)
 		holds := l.newHoldReporter(config)
-		w := newWorker(l, l.newBinder("work", new(binder.Group), l.consumerHints(config), holds.logger), l.newGate(config, true, holds),
+		w := newWorker(l, l.consumerBinder(config, nil, holds.logger), l.newGate(config, true, holds),
 			config, func(context.Context, *Delivery) error { return r.result }, publisher)
 		writer := journal.NewWriter(journal.WriterConfig{Transport: notes, CloseTimeout: time.Second})
 		w.recorder = &journalRecorder{queue: "work", writer: writer, holds: map[string]*recordedHold{}}

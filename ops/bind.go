@@ -6,6 +6,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/binder"
 	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/route"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
@@ -19,24 +20,26 @@ func (o *Operator) Bind(ctx context.Context, queue string, destinations ...strin
 		return err
 	}
 	return o.client.WithSession(ctx, func(s *session.Session) error {
-		b := o.examiningBinder(ctx, s, queue, destinations)
-		if broker.HasEntries(o.client.Ladder) && b.CheckEntryExists(ctx, s) == nil {
-			if err := b.DeclareEntry(ctx, s); err != nil {
-				return err
-			}
+		kind := o.kindOf(ctx, s, queue, destinations)
+		b := o.newBinder(queue, destinations)
+		if err := b.ReconnectEntry(ctx, s); err != nil {
+			return err
 		}
-		return b.BindDestinations(ctx, s, destinations)
+		return b.Bind(ctx, s, kind)
 	})
 }
 
-// examiningBinder returns a binder that knows the kind of its queue, as a consumer's does.
-func (o *Operator) examiningBinder(ctx context.Context, s *session.Session, queue string, destinations []string) *binder.Binder {
-	b := broker.Internals.NewBinder(o.client.Ladder, queue, o.client.Logger)
-	if len(destinations) > 0 && broker.HasEntries(o.client.Ladder) {
-		info, _ := declare.DiscoverQueue(ctx, s, queue, declare.WithQueueDefaults(string(ladder.Quorum), nil))
-		b.SetKind(binder.KindOf(info))
+func (o *Operator) newBinder(queue string, destinations []string) *binder.Binder {
+	return broker.Internals.NewBinder(o.client.Ladder, queue, destinations, o.client.Logger)
+}
+
+// kindOf finds out the kind of a queue as a consumer does, if the route depends on it.
+func (o *Operator) kindOf(ctx context.Context, s *session.Session, queue string, destinations []string) route.Kind {
+	if len(destinations) == 0 || !broker.HasEntries(o.client.Ladder) {
+		return route.Permanent
 	}
-	return b
+	info, _ := declare.DiscoverQueue(ctx, s, queue, declare.WithQueueDefaults(string(ladder.Quorum), nil))
+	return binder.KindOf(info)
 }
 
 // Unbind removes a queue's destinations, whichever route they take; see [ladder.Ladder.Unbind].
@@ -45,6 +48,6 @@ func (o *Operator) Unbind(ctx context.Context, queue string, destinations ...str
 		return err
 	}
 	return o.client.WithSession(ctx, func(s *session.Session) error {
-		return broker.Internals.NewBinder(o.client.Ladder, queue, o.client.Logger).Unbind(ctx, s, destinations)
+		return o.newBinder(queue, destinations).Unbind(ctx, s)
 	})
 }

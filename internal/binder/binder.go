@@ -1,8 +1,8 @@
-// Package binder binds a queue to a ladder, and keeps it bound. Package route decides which bindings
+// Package binder binds a queue to a ladder, and keeps it bound. Package route decides which objects
 // the queue needs. This package finds the facts for that decision, and sends the steps.
 //
-// An entry queue sits in front of a consumer's queue. While that queue is full or down, its retries
-// and delayed messages wait in the entry queue instead of blocking the ladder.
+// A consumer calls [Binder.Start], [Binder.Finish] and [Binder.KeepBound] on each session. Others
+// make a single call, such as [Binder.Bind].
 package binder
 
 import (
@@ -25,10 +25,14 @@ type Ladder interface {
 
 // Config configures a Binder.
 type Config struct {
-	Ladder     Ladder
-	Target     route.Target
-	HasEntries bool   // the ladder has entry queues
-	Group      *Group // the same for all queues of one Connection
+	Ladder       Ladder
+	Target       route.Target
+	Destinations []string
+	HasEntries   bool // the ladder has entry queues
+	Classic      bool // the levels wait for no confirms, so no queue can stop them
+	Passive      bool // the consumer declares and binds nothing
+
+	Group      *Group // the same for all queues of one Connection; can be nil
 	AsMismatch MismatchFunc
 	Hints      suggest.Program
 	Logger     *slog.Logger
@@ -43,7 +47,7 @@ type Binder struct {
 	warnNoEntryOnce sync.Once
 
 	checkInterval, renewInterval, firstRenewal time.Duration
-	renewal                                    Renewal
+	renewal                                    chan struct{} // see RequestRenewal
 
 	lifetime context.Context
 	stop     context.CancelFunc
@@ -62,13 +66,16 @@ type state struct {
 	avoidEntry bool  // retries must bypass the entry queue
 	renewed    bool  // the bindings have been renewed since the start
 	bindFailed bool  // unlike bindErr, this includes temporary errors
-	bindErr    error // see SetBindErr
+	bindErr    error // see Err
 
 	leftGuard route.Bind // the broker has not confirmed its removal
 }
 
 // New returns the Binder of a queue.
 func New(config Config) *Binder {
+	if config.Group == nil {
+		config.Group = new(Group)
+	}
 	lifetime, stop := context.WithCancel(context.Background())
 	return &Binder{
 		config:        config,
@@ -76,7 +83,7 @@ func New(config Config) *Binder {
 		checkInterval: defaultCheckInterval,
 		renewInterval: defaultRenewInterval,
 		firstRenewal:  defaultFirstRenewal,
-		renewal:       make(Renewal, 1),
+		renewal:       make(chan struct{}, 1),
 		lifetime:      lifetime,
 		stop:          stop,
 	}
@@ -93,13 +100,6 @@ func (b *Binder) update(change func(*state)) {
 	defer b.mu.Unlock()
 	change(&b.state)
 }
-
-// Lifetime returns a context that ends with Stop. A session runs its setups in the background, so
-// those that bind the queue must do so [session.OnBehalfOf] this context.
-func (b *Binder) Lifetime() context.Context { return b.lifetime }
-
-// Stop ends the Lifetime. Call it when the consumer has finished its messages.
-func (b *Binder) Stop() { b.stop() }
 
 // maxShortExpiry is the longest x-expires of a short-lived queue.
 const maxShortExpiry = time.Hour
@@ -123,32 +123,10 @@ func KindOf(info declare.QueueInfo) route.Kind {
 	return route.Temporary
 }
 
-// SetKind sets the kind of the queue, which is permanent by default. Call it before Bind.
-func (b *Binder) SetKind(kind route.Kind) { b.update(func(s *state) { s.facts.Kind = kind }) }
-
-// ForgetRefusals makes Bind try again to declare the objects that the broker has refused.
-func (b *Binder) ForgetRefusals() {
+// forgetRefusals makes the next binding try again to declare the objects that the broker has refused.
+func (b *Binder) forgetRefusals() {
 	b.update(func(s *state) {
 		s.facts.Refused = route.Refusals{}
 		s.refusal = nil
 	})
 }
-
-// Refusal returns why the broker has refused a part of the best route, or nil.
-func (b *Binder) Refusal() error { return b.current().refusal }
-
-// SetBindErr stores the result of binding the queue. It logs only the first of consecutive errors.
-func (b *Binder) SetBindErr(err error) {
-	var isFirst bool
-	b.update(func(s *state) {
-		isFirst = err != nil && s.bindErr == nil
-		s.bindErr = err
-	})
-	if isFirst {
-		b.config.Logger.Error("ladder: binding the queue failed, messages without a binding are parked",
-			b.config.Hints.Attributes(err, "queue", b.queue.Name, "error", err)...)
-	}
-}
-
-// BindErr returns why the last attempt to bind the queue failed, or nil.
-func (b *Binder) BindErr() error { return b.current().bindErr }

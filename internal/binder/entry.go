@@ -3,8 +3,6 @@ package binder
 import (
 	"context"
 	"errors"
-	"strings"
-	"time"
 
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/route"
@@ -12,7 +10,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/suggest"
 )
 
-// This file declares the queue's entry queue, and says whether retries use it.
+// This file declares the queue's entry queue.
 
 type entryState int
 
@@ -22,32 +20,23 @@ const (
 	entryExists
 )
 
-// EntryDestination returns the destination that routes retries through the entry queue.
-func (b *Binder) EntryDestination() string { return b.queue.Names.Address() }
+// hasEntry reports whether the entry queue existed at the last check.
+func (b *Binder) hasEntry() bool { return b.current().entry == entryExists }
 
-// HasEntry reports whether the entry queue existed at the last check.
-func (b *Binder) HasEntry() bool { return b.current().entry == entryExists }
+// isDeferred reports whether declaring the entry queue is postponed until the first retry.
+func (b *Binder) isDeferred() bool { return b.current().entry == entryDeferred }
 
-// IsDeferred reports whether declaring the entry queue is postponed until the first retry.
-func (b *Binder) IsDeferred() bool { return b.current().entry == entryDeferred }
-
-// RetriesUseEntry reports whether retries pass through the entry queue.
-func (b *Binder) RetriesUseEntry() bool {
-	s := b.current()
-	return s.entry == entryExists && !s.avoidEntry
-}
-
-// CheckEntryExists returns nil if the entry queue exists, judging by the exchange of the same name.
-func (b *Binder) CheckEntryExists(ctx context.Context, on session.Caller) error {
+// checkEntryExists returns nil if the entry queue exists, judging by the exchange of the same name.
+func (b *Binder) checkEntryExists(ctx context.Context, on session.Caller) error {
 	return session.Explain(on.Pipeline(ctx, declare.ExchangeExistsRequest(b.queue.Names.Queue())))
 }
 
-// UseExistingEntry starts using the entry queue if it exists, for consumers that declare nothing.
-func (b *Binder) UseExistingEntry(ctx context.Context, on *session.Session) error {
+// useExistingEntry starts using the entry queue if it exists, for consumers that declare nothing.
+func (b *Binder) useExistingEntry(ctx context.Context, on *session.Session) error {
 	if !b.config.HasEntries {
 		return nil
 	}
-	err := b.recordEntry(b.CheckEntryExists(ctx, on))
+	err := b.recordEntry(b.checkEntryExists(ctx, on))
 	b.warnIfEntryRefused()
 	return err
 }
@@ -68,14 +57,23 @@ func (b *Binder) sendEntry(ctx context.Context, on session.Caller) error {
 	return Declare(ctx, on, "declare queue "+b.queue.Names.Queue(), b.queue.Entry(), b.config.AsMismatch)
 }
 
-// DeclareEntry declares the entry queue if the user may bind the queue. An entry queue that does not
-// lead to the queue would park the retries of a passive consumer.
-func (b *Binder) DeclareEntry(ctx context.Context, on session.Caller) error {
+// declareEntryIfPermitted declares the entry queue if the user may bind the queue. An entry queue
+// that does not lead to the queue would park the retries of a passive consumer.
+func (b *Binder) declareEntryIfPermitted(ctx context.Context, on session.Caller) error {
 	neverExists := route.Unbind{Source: b.queue.Names.Queue(), Key: "permission", Destination: b.queue.Name}
 	if err := on.Pipeline(ctx, request(neverExists)); err != nil {
 		return b.recordEntry(declare.WrapError("bind queue "+b.queue.Name, err))
 	}
 	return b.declareEntry(ctx, on)
+}
+
+// ReconnectEntry declares the entry queue again if it exists, because a queue that was deleted and
+// declared again has lost its binding to it.
+func (b *Binder) ReconnectEntry(ctx context.Context, on session.Caller) error {
+	if exists := b.config.HasEntries && b.checkEntryExists(ctx, on) == nil; exists {
+		return b.declareEntryIfPermitted(ctx, on)
+	}
+	return nil
 }
 
 // recordEntry stores the result of declaring or checking the entry queue. It returns nil if the
@@ -96,21 +94,6 @@ func (b *Binder) recordEntry(err error) error {
 	return nil
 }
 
-// AvoidEntry makes all further retries bypass the entry queue.
-func (b *Binder) AvoidEntry(reason error) {
-	b.update(func(s *state) { s.avoidEntry = true })
-	b.warnNoEntry(reason)
-}
-
-// DetectDuplicateRetry checks whether a retry addressed to the entry queue has reached the
-// consumer's queue directly. If so, a wildcard binding has copied the retry. Further retries then
-// bypass the entry queue, because the copies would otherwise double with each attempt.
-func (b *Binder) DetectDuplicateRetry(exchange, key string) {
-	if strings.HasSuffix(key, b.queue.Names.Address()) && exchange != b.queue.Names.Queue() {
-		b.AvoidEntry(errors.New("a binding of the queue with a wildcard doubles them"))
-	}
-}
-
 func (b *Binder) warnIfEntryRefused() {
 	if s := b.current(); s.facts.Refused.Entry {
 		b.warnNoEntry(s.refusal)
@@ -124,13 +107,13 @@ func (b *Binder) warnNoEntry(reason error) {
 	})
 }
 
-// DeferEntry postpones declaring a temporary queue's entry queue until the first retry, because the
+// deferEntry postpones declaring a temporary queue's entry queue until the first retry, because the
 // entry queue is left behind when the broker deletes the temporary queue. An existing entry queue
-// stays in use, because retries may be on their way to it. Call DeferEntry before Bind.
-func (b *Binder) DeferEntry(ctx context.Context, on *session.Session, temporary bool) error {
+// stays in use, because retries may be on their way to it.
+func (b *Binder) deferEntry(ctx context.Context, on *session.Session, temporary bool) error {
 	var err error
 	if temporary && b.config.HasEntries {
-		err = b.CheckEntryExists(ctx, on)
+		err = b.checkEntryExists(ctx, on)
 	}
 	if errors.Is(err, session.ErrMissing) {
 		b.update(func(s *state) { s.entry = entryDeferred })
@@ -138,7 +121,7 @@ func (b *Binder) DeferEntry(ctx context.Context, on *session.Session, temporary 
 		b.endDeferral()
 	}
 	if session.Refused(err) {
-		return nil // Bind reports a lack of permission
+		return nil // bindAll reports a lack of permission
 	}
 	return err
 }
@@ -150,35 +133,3 @@ func (b *Binder) endDeferral() {
 		}
 	})
 }
-
-// DeclareDeferredEntry declares the entry queue if it was deferred. If that fails, retries go
-// directly to the consumer's queue until the next call of Bind.
-func (b *Binder) DeclareDeferredEntry(ctx context.Context, connect func(context.Context) (*session.Session, error)) {
-	if !b.IsDeferred() {
-		return
-	}
-	if on, err := connect(ctx); err == nil {
-		_ = on.SetUpAgain(ctx, entrySetup{b}, time.Now(), nil)
-	}
-}
-
-// An entrySetup declares a deferred entry queue, once for all retries that are waiting.
-type entrySetup struct{ binder *Binder }
-
-// SetUp binds the consumer's queue, and declares the entry queue if that succeeds.
-func (s entrySetup) SetUp(ctx context.Context, on *session.Session) error {
-	b := s.binder
-	defer b.endDeferral()
-	ctx = session.OnBehalfOf(ctx, b.lifetime)
-	if b.bindDirectly(ctx, on, []string{b.retryKey()}) == nil {
-		_ = b.declareEntry(ctx, on)
-		b.warnIfEntryRefused()
-	}
-	return nil
-}
-
-// Owner implements session.OwnedSetup.
-func (s entrySetup) Owner() context.Context { return s.binder.lifetime }
-
-// Needs returns no prerequisite, so that a missing ladder is not declared just for an entry queue.
-func (entrySetup) Needs() session.Setup { return nil }

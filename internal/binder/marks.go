@@ -42,7 +42,7 @@ func (b *Binder) readFacts(ctx context.Context, on session.Caller) (route.Facts,
 	}
 	b.update(func(s *state) { s.facts.Marks = facts.Marks })
 	if facts.Marks.Isolated && facts.Refused.Entry {
-		err := b.CheckEntryExists(ctx, on) // the mark can precede or outlast that queue
+		err := b.checkEntryExists(ctx, on) // the mark can precede or outlast that queue
 		if err != nil && !session.Refused(err) {
 			return facts, err
 		}
@@ -80,8 +80,8 @@ func readMarks(ctx context.Context, on session.Caller, guesses []guess) error {
 	return nil
 }
 
-// ExpectIsolated makes the next check guess that the queue is isolated.
-func (b *Binder) ExpectIsolated() { b.update(func(s *state) { s.facts.Marks.Isolated = true }) }
+// expectIsolated makes the next check guess that the queue is isolated.
+func (b *Binder) expectIsolated() { b.update(func(s *state) { s.facts.Marks.Isolated = true }) }
 
 // isolateIfNew isolates a permanent queue that has no entry queue yet, if `ladder isolate --all` has
 // been run. If the entry queue exists, an operator may have ended the isolation on purpose.
@@ -92,8 +92,8 @@ func (b *Binder) isolateIfNew(ctx context.Context, on session.Caller) error {
 	}
 	all, err := b.config.Group.allIsolated(ctx, on, b.queue.Ladder.Name)
 	if all {
-		b.ExpectIsolated()
-		if errors.Is(b.CheckEntryExists(ctx, on), session.ErrMissing) {
+		b.expectIsolated()
+		if errors.Is(b.checkEntryExists(ctx, on), session.ErrMissing) {
 			err = b.queue.Names.Isolated().Set(ctx, on)
 		}
 	}

@@ -70,15 +70,15 @@ func (b *Binder) followWithOverlap(ctx context.Context, on session.Caller, plan 
 
 // Finish removes the routes that Start has left, or requests a renewal if that fails. It ignores the
 // end of ctx.
-func (b *Binder) Finish(ctx context.Context, on *session.Session, destinations []string) {
+func (b *Binder) Finish(ctx context.Context, on *session.Session) {
 	pending := b.current().overlap
 	if !pending.postponed {
 		return
 	}
 	b.update(func(s *state) { s.overlap.postponed = false })
 	time.Sleep(time.Until(pending.ends))
-	_, routed, _ := b.keysOf("bind", destinations)
-	if b.BindKeys(session.InBackground(context.WithoutCancel(ctx)), on, routed) != nil {
-		b.renewal.Request()
+	_, routed, _ := b.keys("bind")
+	if b.bindKeys(session.InBackground(context.WithoutCancel(ctx)), on, routed, building) != nil {
+		b.RequestRenewal()
 	}
 }

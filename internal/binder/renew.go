@@ -50,19 +50,13 @@ func (b *Binder) SetRenewInterval(d time.Duration) {
 // SetCheckInterval overrides defaultCheckInterval. Tests call it before the consumer runs.
 func (b *Binder) SetCheckInterval(d time.Duration) { b.checkInterval = d }
 
-// A Renewal lets others ask a Binder to renew its bindings, without keeping the Binder in memory.
-type Renewal chan struct{}
-
-// Request makes KeepBound renew the bindings at once. It does not wait.
-func (r Renewal) Request() {
+// RequestRenewal makes KeepBound renew the bindings at once. It does not wait.
+func (b *Binder) RequestRenewal() {
 	select {
-	case r <- struct{}{}:
+	case b.renewal <- struct{}{}:
 	default:
 	}
 }
-
-// Renewal returns the Binder's Renewal.
-func (b *Binder) Renewal() Renewal { return b.renewal }
 
 // Renew requests a renewal from each of the group's Binders that keeps a queue bound to the ladder.
 // These renewals are exempt from renewalCallsPerSecond, because messages may be parked meanwhile.
@@ -71,7 +65,7 @@ func (g *Group) Renew(ladder string) {
 	defer g.mu.Unlock()
 	for _, b := range g.running {
 		if b.queue.Ladder.Name == ladder {
-			b.renewal.Request()
+			b.RequestRenewal()
 		}
 	}
 }
@@ -90,17 +84,17 @@ func (g *Group) join(b *Binder) (leave func()) {
 
 // KeepBound binds the queue repeatedly until ctx ends, in case a binding or the whole ladder was
 // deleted. It never declares the ladder, which an operator may have removed on purpose.
-func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destinations []string) {
+func (b *Binder) KeepBound(ctx context.Context, on *session.Session) {
 	leave := b.config.Group.join(b)
 	defer leave()
 	defer on.KnownBindings(b.queue.Ladder.Name).RemoveQueue(b.queue.Name)
-	go b.requestRenewals(ctx, on, destinations)
+	go b.requestRenewals(ctx, on)
 	for await.Signal(ctx, b.renewal) {
 		done, err := on.AcquireStartSlot(ctx) // Group.Renew can wake hundreds of consumers
 		if err != nil {
 			return
 		}
-		err = b.bind(session.InBackground(ctx), on, destinations, renewing)
+		err = b.bindAll(session.InBackground(ctx), on, renewing)
 		done()
 		b.update(func(s *state) { s.renewed = true })
 		if ctx.Err() == nil && errors.Is(err, session.ErrMissing) {
@@ -108,18 +102,18 @@ func (b *Binder) KeepBound(ctx context.Context, on *session.Session, destination
 		}
 		reportable := err == nil || session.Refused(err)
 		if ctx.Err() == nil && reportable {
-			b.SetBindErr(err)
+			b.recordResult(err)
 		}
 	}
 }
 
 // requestRenewals requests a renewal whenever one is due, the last one has failed, or the check of
 // the route fails.
-func (b *Binder) requestRenewals(ctx context.Context, on *session.Session, destinations []string) {
-	slot := b.config.Group.renewals.Join(b.renewalCalls(destinations))
+func (b *Binder) requestRenewals(ctx context.Context, on *session.Session) {
+	slot := b.config.Group.renewals.Join(b.renewalCalls())
 	defer slot.Leave()
 	if s := b.current(); s.route.HasSplitter() && !s.renewed {
-		first := time.AfterFunc(b.firstRenewal, b.renewal.Request)
+		first := time.AfterFunc(b.firstRenewal, b.RequestRenewal)
 		defer first.Stop()
 	}
 	if !b.current().bindFailed {
@@ -138,7 +132,7 @@ func (b *Binder) requestRenewals(ctx context.Context, on *session.Session, desti
 			elapsed = 0
 		}
 		if due || b.current().bindFailed || !b.checkRoute(ctx, on) {
-			b.renewal.Request()
+			b.RequestRenewal()
 		}
 	}
 }
@@ -169,9 +163,9 @@ func (b *Binder) checkRoute(ctx context.Context, on *session.Session) bool {
 }
 
 // renewalCalls returns the most writes that a renewal makes if nothing is missing.
-func (b *Binder) renewalCalls(destinations []string) int {
+func (b *Binder) renewalCalls() int {
 	const marks = 1
-	direct, routed, _ := b.keysOf("bind", destinations)
+	direct, routed, _ := b.keys("bind")
 	calls := 1 + len(direct)
 	if b.config.HasEntries {
 		calls += len(b.queue.Entry().Bindings())
@@ -185,7 +179,7 @@ func (b *Binder) renewalCalls(destinations []string) int {
 
 // renewEntry renews the entry queue's bindings, and declares that queue if it might be missing.
 func (b *Binder) renewEntry(ctx context.Context, on session.Caller) error {
-	if !b.HasEntry() {
+	if !b.hasEntry() {
 		return b.declareEntry(ctx, on)
 	}
 	return declare.Batch(ctx, on, "bind queue "+b.queue.Names.Queue(), bindingRequests(b.queue.Entry()), func() error {

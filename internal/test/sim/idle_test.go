@@ -178,7 +178,7 @@ func TestShutdownWaitsForARenewal(t *testing.T) {
 		defer stopOther()
 		c, stop := start(workQueue)
 		s.broker.update(func() { s.broker.bindDelay = 200 * time.Millisecond })
-		inside.Of(s.ladder).BinderOf(c).Renewal().Request()
+		inside.Of(s.ladder).BinderOf(c).RequestRenewal()
 		synctest.Wait()
 		stop()
 		s.deleteBindings("", "")

@@ -15,8 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/ops/internal/topic"
 )
 
-// An Isolation isolates queues, or ends their isolation. An isolated queue's splitter lacks the
-// bindings for undelayed messages, so one bind or unbind switches a destination.
+// An Isolation isolates queues, or ends their isolation.
 type Isolation struct {
 	*broker.Client
 	Session  *session.Session
@@ -34,27 +33,12 @@ func (i Isolation) Begin(ctx context.Context, queue string) error {
 	if err := i.checkMovable(queue, bindings); err != nil {
 		return err
 	}
-	b := broker.Internals.NewBinder(i.Ladder, queue, i.Logger)
-	if err := b.Bind(ctx, i.Session, nil); err != nil {
-		return err
-	}
-	if refusal := b.Refusal(); refusal != nil {
-		return refusal
-	}
-	if err := i.bindToSplitter(ctx, b, bindings); err != nil {
-		return err
-	}
-	if err := names.Isolated().Set(ctx, i.Session); err != nil {
-		return err
-	}
-	b.ExpectIsolated()
-	return i.bindToSplitter(ctx, b, bindings)
+	return i.newBinder(queue).Isolate(ctx, i.Session, keysOf(bindings))
 }
 
 // End lets a queue's undelayed messages go straight to the queue again.
 func (i Isolation) End(ctx context.Context, queue string) error {
 	names := entry.Of(i.Ladder.String(), queue)
-	b := broker.Internals.NewBinder(i.Ladder, queue, i.Logger)
 	toEntry := i.bindingsTo(ladder.ToQueue, names.Queue())
 	if len(toEntry) > 0 { // only the plan for an isolated queue removes these bindings
 		if err := i.Begin(ctx, queue); err != nil {
@@ -62,14 +46,11 @@ func (i Isolation) End(ctx context.Context, queue string) error {
 		}
 	}
 	bindings := slices.Concat(toEntry, i.bindingsTo(ladder.ToExchange, names.Splitter()))
-	b.ExpectIsolated()
-	if err := i.bindToSplitter(ctx, b, bindings); err != nil { // a user who is refused must not clear the mark
-		return err
-	}
-	if err := names.Isolated().Clear(ctx, i.Session); err != nil {
-		return err
-	}
-	return i.bindToSplitter(ctx, broker.Internals.NewBinder(i.Ladder, queue, i.Logger), bindings)
+	return i.newBinder(queue).EndIsolation(ctx, i.Session, keysOf(bindings))
+}
+
+func (i Isolation) newBinder(queue string) *binder.Binder {
+	return broker.Internals.NewBinder(i.Ladder, queue, nil, i.Logger)
 }
 
 // HasSplitter reports whether destinations are bound through a queue's splitter.
@@ -102,16 +83,11 @@ func (i Isolation) checkMovable(queue string, bindings []management.Binding) err
 	return nil
 }
 
-// bindToSplitter gives the bindings' keys the route that the mark asks for. Unlike a consumer, it
-// returns an error if the broker refuses the splitter.
-func (i Isolation) bindToSplitter(ctx context.Context, b *binder.Binder, bindings []management.Binding) error {
-	var keys []string
-	for _, binding := range bindings {
-		keys = append(keys, binding.Key)
+// keysOf returns the different keys of bindings.
+func keysOf(bindings []management.Binding) (keys []string) {
+	for _, b := range bindings {
+		keys = append(keys, b.Key)
 	}
 	slices.Sort(keys)
-	if err := b.BindKeys(ctx, i.Session, slices.Compact(keys)); err != nil {
-		return err
-	}
-	return b.Refusal()
+	return slices.Compact(keys)
 }
