@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	neturl "net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -62,9 +63,28 @@ func (p parameter) isTLSSetting() bool {
 	return strings.HasPrefix(p.name, "ssl_") // in kombu, even ssl_cert_reqs=none turns TLS on
 }
 
-// tlsParameter returns the name of a parameter that asks for TLS. A switch such as ssl=0 overrides
-// the settings, because a URL from a template can include them even if TLS is off.
-func tlsParameter(url string) (name string, found bool) {
+// tlsName matches the names of most TLS settings, since no list of all clients' names is complete.
+// amqp091-go reads no such parameter, except those that isTLSSetting lists.
+var tlsName = regexp.MustCompile(`ssl|tls|cert|key|^ca`)
+
+// tlsNameRule describes tlsName to users.
+const tlsNameRule = "any name that has ssl, tls, cert or key, or begins with ca"
+
+// suggestsTLS reports whether p is likely to be a TLS setting of some client.
+func (p parameter) suggestsTLS() bool { return tlsName.MatchString(p.name) && !p.isOff() }
+
+var plainName = regexp.MustCompile(`^[\w.\[\]-]+$`)
+
+// nameMayBeSecret reports whether p's name may include a value, as in key:secret, or may be the end
+// of the value before it, as in password=a&key.
+func (p parameter) nameMayBeSecret() bool {
+	isLoneWord := !p.hasValue && !p.isTLSSwitch()
+	return isLoneWord || !plainName.MatchString(p.name)
+}
+
+// tlsParameter returns a parameter that asks for TLS or suggests it. A switch such as ssl=0
+// overrides the settings, because a URL from a template can include them even if TLS is off.
+func tlsParameter(url string) (setting parameter, found bool) {
 	var isSwitchedOff bool
 	for _, p := range parametersOf(url) {
 		switch {
@@ -72,26 +92,31 @@ func tlsParameter(url string) (name string, found bool) {
 		case p.isTLSSwitch() && p.isOff():
 			isSwitchedOff = true
 		case p.isTLSSwitch():
-			return p.name, true
-		case p.isTLSSetting():
-			name = p.name
+			return p, true
+		case p.isTLSSetting(), p.suggestsTLS():
+			setting, found = p, true
 		}
 	}
-	return name, name != "" && !isSwitchedOff
+	return setting, found && !isSwitchedOff
 }
 
-// checkPlainText returns an error if a parameter of an amqp URL asks for TLS. amqp091-go would
-// ignore the parameter, and send the password in plain text.
+// checkPlainText returns an error if a parameter of an amqp URL asks for TLS or suggests it.
+// amqp091-go would ignore the parameter, and send the password in plain text.
 func checkPlainText(url string) error {
-	name, found := tlsParameter(url)
+	p, found := tlsParameter(url)
 	if !found {
 		return nil
 	}
-	subject := "its parameter " + name
-	if redact.Ambiguous(url) { // the name may be part of the password
+	subject := "its parameter " + p.name
+	mayBeInPassword := redact.Ambiguous(url)
+	if mayBeInPassword || p.nameMayBeSecret() {
 		subject = "one of its parameters"
 	}
-	return fmt.Errorf("begins with amqp, which is plain text, but %s asks for TLS: use amqps and the broker's TLS port, or remove the parameter", subject)
+	reason := "suggests TLS, as does " + tlsNameRule
+	if p.isTLSSwitch() || p.isTLSSetting() {
+		reason = "asks for TLS"
+	}
+	return fmt.Errorf("begins with amqp, which is plain text, but %s %s: use amqps and the broker's TLS port, or remove the parameter", subject, reason)
 }
 
 // CheckVHostParameter returns an error if a URL's parameter vhost differs from the virtual host in

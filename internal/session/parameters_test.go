@@ -55,12 +55,70 @@ func TestCheckURLRefusesPlainTextThatAsksForTLS(t *testing.T) {
 	}
 }
 
+func TestCheckURLRefusesPlainTextWithANameThatSuggestsTLS(t *testing.T) {
+	t.Parallel()
+	const rest = "://shop:secret@host/?"
+	for query, name := range map[string]string{
+		"cacert=ca.pem":                "cacert",
+		"CACert=ca.pem":                "cacert",
+		"heartbeat=5;client_cert=a":    "client_cert",
+		"ca=ca.pem":                    "ca",
+		"%43A_bundle=ca.pem":           "ca_bundle",
+		"sslProtocol=TLSv1.3":          "sslprotocol",
+		"enableTLS=1":                  "enabletls",
+		"transport.keyPassword=secret": "transport.keypassword",
+		"enable_ssl=false&cacert=a":    "cacert",
+		"cacert=ca.pem&verify=none":    "cacert",
+	} {
+		err := CheckURL("amqp"+rest+query, false)
+		if assert.ErrorContains(t, err, "its parameter "+name+" suggests TLS, as does any name that has ssl, tls, cert or key, or begins with ca", query) {
+			assert.NotContains(t, err.Error(), "secret")
+		}
+		assert.NoError(t, CheckURL("amqps"+rest+query, false), query)
+	}
+}
+
+func TestCheckURLAcceptsPlainTextThatAsksForNoTLS(t *testing.T) {
+	t.Parallel()
+	for _, url := range []string{
+		"amqp://host/?auth_mechanism=plain&heartbeat=5&connection_timeout=100&channel_max=10",
+		"amqp://host/?locale=en_US&frame_max=8192&application=cart",
+		"amqp://host/?enableTLS=FALSE&sslEnabled=0&cacert=none",
+		"amqp://host/?cacert=",
+		"amqp://host/?cacert=ca.pem&ssl=false",
+		"amqp://cart:key@tls.example/certs?name=ssl",
+	} {
+		assert.NoError(t, CheckURL(url, false), url)
+	}
+}
+
+// The rule can't tell these parameters from those for TLS. Nothing reads them, so they can go.
+func TestCheckURLRefusesHarmlessNamesThatSuggestTLS(t *testing.T) {
+	t.Parallel()
+	for _, query := range []string{"routing_key=orders", "cache=true"} {
+		assert.ErrorContains(t, CheckURL("amqp://host/?"+query, false), "or remove the parameter", query)
+	}
+}
+
+// Without a plain equals sign, the value is part of the name.
+func TestCheckURLNamesNoParameterThatMayIncludeItsValue(t *testing.T) {
+	t.Parallel()
+	for _, query := range []string{"key:secret", "key%3Dsecret", "ssl_password%3Dsecret", "password=a;secretkey", "password=a&secretkey"} {
+		err := CheckURL("amqp://host/?"+query, false)
+		if assert.ErrorContains(t, err, "one of its parameters", query) {
+			assert.NotContains(t, err.Error(), "secret")
+		}
+	}
+}
+
 // The password could be a@b/?ssl_secret=c.
 func TestCheckURLNamesNoParameterThatMayBePartOfThePassword(t *testing.T) {
 	t.Parallel()
-	err := CheckURL("amqp://shop:a@b/?ssl_secret=c@host", false)
-	require.ErrorContains(t, err, "use amqps")
-	assert.NotContains(t, err.Error(), "secret")
+	for _, name := range []string{"ssl_secret", "secretkey"} {
+		err := CheckURL("amqp://shop:a@b/?"+name+"=c@host", false)
+		require.ErrorContains(t, err, "use amqps")
+		assert.NotContains(t, err.Error(), "secret")
+	}
 }
 
 func TestCheckURLNamesAFaultyHeartbeat(t *testing.T) {
