@@ -19,12 +19,19 @@ import (
 // allParts are the configurations in testdata/stored.
 var allParts = []string{"default", "levels", "classic", "unit", "celery", "nsb", "timers"}
 
-// addedParts has the parts that the first releases lack, by the directory of their program.
-var addedParts = map[string]map[string][]string{
-	"stored/later":                     storedLater,
-	"stored/later/keys":                storedWithKeys,
-	"stored/later/keys/routes":         storedWithRoutes,
-	"stored/later/keys/routes/stopped": storedWithStopped,
+// An addition is a directory in testdata with parts that the first releases lack.
+type addition struct {
+	dir   string
+	since string              // the first release with which the directory compiles
+	parts map[string][]string // with the lines that they print for whole data
+}
+
+// additions are ordered by their releases. Each directory is inside the one before.
+var additions = []addition{
+	{"stored/later", withLaterFeatures, storedLater},
+	{"stored/later/keys", withKeys, storedWithKeys},
+	{"stored/later/keys/routes", withRoutes, storedWithRoutes},
+	{"stored/later/keys/routes/stopped", withStopped, storedWithStopped},
 }
 
 func TestDataSurvivesUpgrade(t *testing.T) {
@@ -66,11 +73,10 @@ func requireDataSince(t *testing.T, first string, parts map[string][]string) {
 // directory.
 func leave(t *testing.T, released tree, parts ...string) site {
 	t.Helper()
-	name := programOf(parts[0])
-	workingTree(t).program(t, name) // built first, so that delays do not pass during a build
-	program := released.program(t, name)
+	workingTree(t).storedProgram(t) // built first, so that delays do not pass during a build
+	program := released.storedProgram(t)
 	s := newSite(t)
-	if name == "stored/later" { // a pause needs names that withoutHolding forbids
+	if storedLater[parts[0]] != nil { // a pause needs names that withoutHolding forbids
 		s.secondUserURL = fixture.AsUser(t, s.url, ".*", ".*", ".*")
 	} else {
 		s = s.withoutHolding(t)
@@ -82,19 +88,25 @@ func leave(t *testing.T, released tree, parts ...string) site {
 // open checks that the working tree finds all that a release has left.
 func (s site) open(t *testing.T, parts ...string) {
 	t.Helper()
-	program := workingTree(t).program(t, programOf(parts[0]))
+	program := workingTree(t).storedProgram(t)
 	out := s.succeed(t, program, append([]string{"-open", "1"}, parts...)...)
 	require.NoError(t, difference(expected(parts), lines(out)))
 }
 
-// programOf returns the directory in testdata that has a part.
-func programOf(part string) string {
-	for dir, parts := range addedParts {
-		if parts[part] != nil {
-			return dir
+// storedProgram builds testdata/stored with all the parts that a tree can compile. One program
+// serves all tests, because linking takes longer than most of them.
+func (tr tree) storedProgram(t *testing.T) string {
+	t.Helper()
+	released := entries(t, "released")
+	position := slices.Index(released, tr.name)
+	dir := "stored"
+	for _, a := range additions {
+		isWorkingTree := position < 0
+		if isWorkingTree || position >= slices.Index(released, a.since) {
+			dir = a.dir
 		}
 	}
-	return "stored"
+	return tr.program(t, dir)
 }
 
 // difference returns an error unless got has each wanted line once, and no other.
@@ -157,8 +169,10 @@ func expected(parts []string) (all []string) {
 		case "timers":
 			want = storedTimers
 		}
-		if added, ok := addedParts[programOf(part)][part]; ok {
-			want = added
+		for _, a := range additions {
+			if added, ok := a.parts[part]; ok {
+				want = added
+			}
 		}
 		for _, line := range want {
 			all = append(all, part+": "+line)

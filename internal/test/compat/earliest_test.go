@@ -17,7 +17,7 @@ const earliest = "db53ccf"
 func TestDataOfTheEarliestVersion(t *testing.T) {
 	t.Parallel()
 	parts := []string{"levels", "classic", "unit", "celery", "nsb"}
-	workingTree(t).program(t, "stored") // built first, so that delays do not pass during a build
+	workingTree(t).storedProgram(t) // built first, so that delays do not pass during a build
 	s, old, command := newSite(t), treeOf(t, earliest).program(t, "earliest"), workingTree(t).command(t)
 	s.succeed(t, old, parts...)
 	s.open(t, parts...)
@@ -33,7 +33,7 @@ func TestDataOfTheEarliestVersion(t *testing.T) {
 
 func TestDataOfTheEarliestDefaultLadder(t *testing.T) {
 	t.Parallel()
-	workingTree(t).program(t, "stored") // built first, so that delays do not pass during a build
+	workingTree(t).storedProgram(t) // built first, so that delays do not pass during a build
 	s, command := newSite(t), workingTree(t).command(t)
 	s.configure(t, map[string]any{"timeout": "3m"})
 	s.succeed(t, treeOf(t, earliest).program(t, "earliest"), "default")
