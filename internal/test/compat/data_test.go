@@ -32,6 +32,8 @@ var additions = []addition{
 	{"stored/later/keys", withKeys, storedWithKeys},
 	{"stored/later/keys/routes", withRoutes, storedWithRoutes},
 	{"stored/later/keys/routes/stopped", withStopped, storedWithStopped},
+	{"stored/later/keys/routes/stopped/bindings", withDirectBindings, storedWithBindings},
+	{"stored/later/keys/routes/stopped/bindings/deadlines", withDeadlines, storedWithDeadlines},
 }
 
 func TestDataSurvivesUpgrade(t *testing.T) {

@@ -64,12 +64,13 @@ func TestSpansContinueBetweenRelaysOfBothVersions(t *testing.T) {
 	repeat("@every 2s", "new")
 }
 
-// TestLastReleaseSendsNewTimers stores timers beside an event of the last release, before and after
+// TestLastReleaseSendsNewTimers stores timers in the tables of the last release, before and after
 // the migration. Only that release runs a relay.
 func TestLastReleaseSendsNewTimers(t *testing.T) {
 	t.Parallel()
+	program := lastRelease(t).program(t, "timing")
 	s := newSite(t)
-	s.succeed(t, lastRelease(t).program(t, "syncing"))
+	old := s.deploy(t, program)
 	timers, pool := s.timers(t)
 	store := func(body string) {
 		event := timer.Timer{Destination: "mail", Key: "order-17", Deadline: time.Now().Add(time.Hour), Body: []byte(body)}
@@ -80,45 +81,10 @@ func TestLastReleaseSendsNewTimers(t *testing.T) {
 	require.NoError(t, timers.Migrate(testwait.Context(t), pool))
 	store("shipped")
 
-	old := s.start(t, lastRelease(t).program(t, "timing"))
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
-		for _, body := range []string{"paid", "packed", "shipped"} {
+		for _, body := range []string{"packed", "shipped"} {
 			assert.True(c, slices.ContainsFunc(old.lines(), func(line string) bool { return strings.HasSuffix(line, " "+body) }), body)
 		}
-	}, testwait.Limit, 100*time.Millisecond)
-}
-
-// TestJobReturnsAfterTheLastReleaseHasDeletedIt restarts a replica of the last release, whose
-// SyncSchedules ends the job that its list lacks.
-func TestJobReturnsAfterTheLastReleaseHasDeletedIt(t *testing.T) {
-	t.Parallel()
-	s := newSite(t)
-	program := lastRelease(t).program(t, "syncing")
-	s.succeed(t, program)
-	timers, pool := s.timers(t)
-	billing := timer.Recurring{Destination: "bill", Key: "job:billing", Cron: "@yearly"}
-	_, err := timers.Repeat(t.Context(), pool, billing)
-	require.NoError(t, err)
-	_, err = timers.PauseRepeat(t.Context(), pool, billing.Destination, billing.Key)
-	require.NoError(t, err)
-	require.NoError(t, timers.Migrate(testwait.Context(t), pool))
-
-	digest := timer.Recurring{Destination: "digest", Key: "job:digest", Cron: "@yearly"}
-	s.relay(t, timer.RelayConfig{JobPrefix: "job:", Jobs: []timer.Recurring{digest, billing}})
-	awaitPausedJob(t, timers, pool, billing.Destination)
-	require.Contains(t, s.succeed(t, program), "changed [], ended [{bill job:billing}]")
-	awaitPausedJob(t, timers, pool, billing.Destination)
-}
-
-// awaitPausedJob waits until a destination has one schedule, which is a paused job.
-func awaitPausedJob(t *testing.T, timers *timer.Timers, db timer.DB, destination string) {
-	t.Helper()
-	require.EventuallyWithT(t, func(c *assert.CollectT) {
-		stored, err := timers.Schedules(t.Context(), db, destination, timer.ListOptions{})
-		require.NoError(c, err)
-		require.Len(c, stored, 1)
-		assert.True(c, stored[0].Job)
-		assert.True(c, stored[0].Paused)
 	}, testwait.Limit, 100*time.Millisecond)
 }
 

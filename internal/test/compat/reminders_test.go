@@ -13,12 +13,53 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// withoutDeadlines is the last release without deadlines, timer keys in messages, and jobs.
-const withoutDeadlines = "d8fc0df2"
+// withDeadlines is the first release with deadlines, timer keys in messages, and jobs.
+const withDeadlines = "30727997"
+
+// storedWithDeadlines is like storedLater, for the directory deadlines in testdata/stored.
+var storedWithDeadlines = map[string][]string{
+	"deadlines": {
+		`listed "failed", attempt 1, expires 2100-01-01T00:00:00Z`,
+		`received "retried", attempt 2, expires 2100-01-01T00:00:00Z`,
+		`received "waiting", attempt 1, expires 2100-01-01T00:00:00Z`,
+	},
+}
+
+func TestDataOfDeadlinesSurvivesUpgrade(t *testing.T) {
+	t.Parallel()
+	requireDataSince(t, withDeadlines, storedWithDeadlines)
+}
+
+// withoutJobs is the last release whose schema lacks the table recurring_jobs.
+const withoutJobs = "d8fc0df2"
+
+// Such tables take timers before the migration. After it, a stored schedule can become a job.
+func TestDataOfTablesWithoutJobsSurvivesUpgrade(t *testing.T) {
+	t.Parallel()
+	s := leave(t, treeOf(t, withoutJobs), "schedules")
+	timers, pool := s.timers(t)
+	for _, body := range []string{"paid", "packed"} {
+		event := timer.Timer{Destination: "mail", Key: "order-17", Deadline: time.Now().Add(time.Hour), Body: []byte(body)}
+		_, err := timers.Schedule(t.Context(), pool, event)
+		require.NoError(t, err)
+	}
+	job := timer.Recurring{Destination: "bill", Key: "job:billing", Cron: "@yearly"}
+	_, err := timers.Repeat(t.Context(), pool, job)
+	require.NoError(t, err)
+	_, err = timers.PauseRepeat(t.Context(), pool, job.Destination, job.Key)
+	require.NoError(t, err)
+
+	require.NoError(t, timers.Migrate(testwait.Context(t), pool))
+	events, err := timers.List(t.Context(), pool, "mail", timer.ListOptions{})
+	require.NoError(t, err)
+	assert.Len(t, events, 2)
+	s.relay(t, timer.RelayConfig{JobPrefix: "job:", Jobs: []timer.Recurring{job}})
+	awaitPausedJob(t, timers, pool, job.Destination)
+}
 
 func TestDataOfRemindersAndJobsSurvivesUpgrade(t *testing.T) {
 	t.Parallel()
-	for _, released := range append(releasesSince(t, withoutDeadlines)[1:], workingTree(t)) {
+	for _, released := range releasesSince(t, withDeadlines) {
 		t.Run(released.name, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t)
@@ -41,4 +82,16 @@ func TestDataOfRemindersAndJobsSurvivesUpgrade(t *testing.T) {
 			awaitPausedJob(t, timers, pool, job.Destination)
 		})
 	}
+}
+
+// awaitPausedJob waits until a destination has one schedule, which is a paused job.
+func awaitPausedJob(t *testing.T, timers *timer.Timers, db timer.DB, destination string) {
+	t.Helper()
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		stored, err := timers.Schedules(t.Context(), db, destination, timer.ListOptions{})
+		require.NoError(c, err)
+		require.Len(c, stored, 1)
+		assert.True(c, stored[0].Job)
+		assert.True(c, stored[0].Paused)
+	}, testwait.Limit, 100*time.Millisecond)
 }

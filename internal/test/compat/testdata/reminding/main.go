@@ -1,5 +1,5 @@
 // Command reminding leaves timers with keys and deadlines, a failed reminder, and a paused job whose
-// schedule is deleted. It must compile with each release after d8fc0df2.
+// schedule is deleted. It must compile with 30727997 and each later release.
 package main
 
 import (
