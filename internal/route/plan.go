@@ -68,9 +68,7 @@ func (t Target) bind(r Route, key string) []Step {
 		// Removing a binding that never exists makes the broker check the user's topic permission.
 		// Without that check, the queue would get a forbidden destination's messages from the output.
 		permitted := Unbind(t.toExchange(entry.SharedInput(t.Ladder.Name), key))
-		// Brokers can have a stored binding that leads undelayed messages past the shared entry queue.
-		bypass := t.undelayed(presence, key)
-		return []Step{permitted, t.fromShared(key), t.toExchange(presence, key), Unbind(direct), Unbind(bypass)}
+		return []Step{permitted, t.fromShared(key), t.toExchange(presence, key), Unbind(direct), Unbind(t.Shortcut(key))}
 	case Split:
 		return []Step{t.undelayed(splitter, key), t.toExchange(splitter, key), Unbind(direct)}
 	case Isolated:
@@ -95,10 +93,14 @@ func (t Target) UnbindIndirect(key string) []Step {
 		Unbind(t.toExchange(t.Names.Presence(), key)),
 		Unbind(t.toQueue(t.Names.Queue(), key)),
 		Unbind(t.undelayed(t.Names.Splitter(), key)),
-		Unbind(t.undelayed(t.Names.Presence(), key)),
+		Unbind(t.Shortcut(key)),
 		Unbind(t.fromShared(key)),
 	}
 }
+
+// Shortcut returns a binding that no route has, but that brokers and files of definitions have
+// stored. It leads a key's undelayed messages past the shared entry queue.
+func (t Target) Shortcut(key string) Bind { return t.undelayed(t.Names.Presence(), key) }
 
 // UndelayedKey returns the routing key that messages without a delay have for a binding key. A
 // splitter matches no wildcards, so a key whose destination has one is returned unchanged. All its

@@ -85,13 +85,21 @@ func (s *Snapshot) UsesSharedEntry(l *ladder.Ladder) bool {
 	return len(s.Leftovers.DeadEnds)+len(s.BehindSharedEntry(l)) > 0
 }
 
-// readSharedEntry reads the shared entry queue and its exchanges, if the ladder uses them.
+// readSharedEntry reads the shared entry queue with its exchanges, and the bindings of the presence
+// exchanges, if the ladder uses them.
 func readSharedEntry(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	if !s.UsesSharedEntry(client.Ladder) {
 		return nil
 	}
 	name := entry.SharedQueue(client.Ladder.String())
 	if err := readExchanges(ctx, client, s, []string{name, entry.SharedInput(client.Ladder.String())}); err != nil {
+		return err
+	}
+	var presences []string
+	for queue := range s.BehindSharedEntry(client.Ladder) {
+		presences = append(presences, entry.Of(client.Ladder.String(), queue).Presence())
+	}
+	if err := readBindings(ctx, client, s, presences); err != nil {
 		return err
 	}
 	return client.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), []string{name}))

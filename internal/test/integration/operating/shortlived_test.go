@@ -80,6 +80,27 @@ func TestCommandsKnowShortLivedQueues(t *testing.T) {
 	assert.NotContains(t, strings.Join(append(queues, s.exchanges()...), " "), l.String())
 }
 
+// Brokers and files of definitions can have a binding that leads past the shared entry queue.
+func TestStoredShortcutIsFoundAndRemoved(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, brief)
+	l, ctx := s.ladder, fixture.Unhurried(t)
+	presence := s.addPod("old", "news")
+	s.addPod("new", "news")
+	undelayed, err := l.Route(0, "news")
+	require.NoError(t, err)
+	s.do(func(ch *amqp.Channel) error { return ch.QueueBind("old", undelayed.Key, presence, false, nil) })
+	assert.Regexp(t, "past .* to old\\. .*`ladder bind`", s.notes())
+	s.healthy()
+
+	require.NoError(t, s.operator.Bind(ctx, "old", "news"))
+	assert.Empty(t, s.notes())
+	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)})
+	require.NoError(t, p.Publish(ctx, "news", amqp.Publishing{}))
+	fixture.WaitForCount(t, s.url, "new", 1)
+	fixture.WaitForCount(t, s.url, "old", 1)
+}
+
 func TestMissingSharedEntryIsFoundAndRepaired(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, brief)
