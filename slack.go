@@ -21,7 +21,7 @@ func (l *Ladder) usedSlack(d *Delivery, raw *amqp.Delivery) time.Duration {
 	if d.NotBefore.IsZero() || wasDeferred(d) { // a deferral has no slack
 		return 0
 	}
-	units, _, err := l.ParseKey(wire.LadderKey(raw))
+	units, _, err := l.ParseKey(l.ladderKey(raw))
 	if err != nil {
 		return 0
 	}
@@ -72,7 +72,7 @@ func (l *Ladder) maxRounding(d *Delivery, raw *amqp.Delivery) time.Duration {
 		return 0
 	}
 	unit := l.config.Unit
-	units, _, err := l.ParseKey(wire.LadderKey(raw))
+	units, _, err := l.ParseKey(l.ladderKey(raw))
 	if err != nil {
 		return unit
 	}

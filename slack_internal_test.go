@@ -55,6 +55,11 @@ func TestUsedSlack(t *testing.T) {
 				d.Headers = amqp.Table{wire.HeaderDeferred: true}
 			}
 			assert.Equal(t, c.want, l.usedSlack(d, raw))
+
+			left := wire.Death{Queue: l.EntryQueue("q"), RoutingKeys: []string{raw.RoutingKey}, Time: sent.Add(time.Hour)}
+			rekeyed := &amqp.Delivery{Exchange: left.Queue, RoutingKey: "dead", Headers: amqp.Table{"x-death": append(deaths, left.Table())}}
+			assert.Equal(t, c.want, l.usedSlack(d, rekeyed), "a policy has replaced the key")
+			assert.Equal(t, l.maxRounding(d, raw), l.maxRounding(d, rekeyed), "a policy has replaced the key")
 		})
 	}
 }

@@ -160,20 +160,34 @@ func parseDeaths(value any) []Death {
 	list, _ := value.([]any)
 	var deaths []Death
 	for _, element := range list {
-		t, ok := element.(amqp.Table)
-		if !ok {
-			continue
+		if t, ok := element.(amqp.Table); ok {
+			deaths = append(deaths, ParseDeath(t))
 		}
-		count, _ := table.Integer(t["count"])
-		d := Death{Count: int(min(max(count, 1), math.MaxInt32))}
-		d.Queue, _ = shortString(t["queue"])
-		d.Reason, _ = shortString(t["reason"])
-		d.Exchange, _ = shortString(t["exchange"])
-		d.Time, _ = t["time"].(time.Time)
-		d.RoutingKeys = parseKeys(t["routing-keys"])
-		deaths = append(deaths, d)
 	}
 	return deaths
+}
+
+// DeathIn returns a queue's latest record in the x-death header, if there is one.
+func DeathIn(headers amqp.Table, queue string) (Death, bool) {
+	list, _ := headers["x-death"].([]any)
+	for _, element := range list {
+		if t, _ := element.(amqp.Table); t["queue"] == queue {
+			return ParseDeath(t), true
+		}
+	}
+	return Death{}, false
+}
+
+// ParseDeath is the inverse of [Death.Table].
+func ParseDeath(t amqp.Table) Death {
+	count, _ := table.Integer(t["count"])
+	d := Death{Count: int(min(max(count, 1), math.MaxInt32))}
+	d.Queue, _ = shortString(t["queue"])
+	d.Reason, _ = shortString(t["reason"])
+	d.Exchange, _ = shortString(t["exchange"])
+	d.Time, _ = t["time"].(time.Time)
+	d.RoutingKeys = parseKeys(t["routing-keys"])
+	return d
 }
 
 // Table returns d as a record of x-death.
