@@ -197,3 +197,35 @@ func TestPoliciesOfTheStoppedQueue(t *testing.T) {
 		require.Equal(t, c.want, d.findings[0].Severity, c)
 	}
 }
+
+func TestRemedyForAPolicyOnEntryQueues(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	for pattern, want := range map[string]string{
+		`\.inbox$`:       `^(?!ladder\.25x1s\.).*(?:\.inbox$)`,
+		`^.*inbox`:       `^(?!ladder\.25x1s\.).*inbox`,
+		`^mail|inbox$`:   `^(?!ladder\.25x1s\.).*(?:^mail|inbox$)`,
+		`(?<=\.)inbox`:   `^(?!ladder\.25x1s\.).*(?:(?<=\.)inbox)`,
+		`\Q.inbox`:       "",
+		`(*UTF8)inbox`:   "",
+		`(?x)inbox # us`: "",
+	} {
+		d := &diagnosis{ladder: l, snapshot: snapshot.New()}
+		s := d.snapshot
+		s.VHost = "shop"
+		names := entry.Of(l.String(), "orders.inbox")
+		s.Entries.Queues[names] = management.Queue{Name: names.Queue(), Type: "quorum", Policy: "p"}
+		s.Policies.Regular = policy.NewList("policy", []management.Policy{{
+			Name: "p", Pattern: pattern, ApplyTo: "queues", Priority: 3, Definition: management.Definition{"expires": 864e5},
+		}}, "")
+		d.checkPolicies()
+		require.Len(t, d.findings, 1, pattern)
+		remedy := d.findings[0].Remedy
+		if want == "" {
+			require.NotContains(t, remedy, "rabbitmqctl", pattern)
+			continue
+		}
+		require.Contains(t, remedy, "`rabbitmqctl set_policy -p 'shop' --priority 3 --apply-to queues 'p' '"+want+`' '{"expires":86400000}'`+"`")
+	}
+}

@@ -132,12 +132,19 @@ func hasAnyKey(p management.Policy, keys []string) bool {
 }
 
 // Command returns the shell command that sets a policy.
-func Command(vhost string, p management.Policy) string {
+func Command(vhost string, p management.Policy) string { return command("set_policy", vhost, p) }
+
+// OperatorCommand returns the shell command that sets an operator policy.
+func OperatorCommand(vhost string, p management.Policy) string {
+	return command("set_operator_policy", vhost, p)
+}
+
+func command(verb, vhost string, p management.Policy) string {
 	definition, err := json.Marshal(p.Definition)
 	if err != nil {
 		panic(err) // impossible: its values are strings, or came from JSON
 	}
 	arguments := suggest.Arguments(suggest.Quote, p.Name, p.Pattern, string(definition))
-	return fmt.Sprintf("rabbitmqctl set_policy %s --priority %d --apply-to %s%s",
-		suggest.VHost("-p", vhost), p.Priority, suggest.Word(p.ApplyTo), arguments)
+	return fmt.Sprintf("rabbitmqctl %s %s --priority %d --apply-to %s%s",
+		verb, suggest.VHost("-p", vhost), p.Priority, suggest.Word(p.ApplyTo), arguments)
 }

@@ -25,6 +25,16 @@ type Policies struct {
 // each queue reports, which can be some seconds old.
 func (p Policies) Known() bool { return p.Regular != nil }
 
+// PatternCommand returns the shell command that changes only the pattern of one of the policies.
+func (s *Snapshot) PatternCommand(p *policy.Policy, pattern string) string {
+	changed := p.Policy
+	changed.Pattern = pattern
+	if operator := s.Policies.operator; operator != nil && slices.Contains(operator.All, p) {
+		return policy.OperatorCommand(s.VHost, changed)
+	}
+	return policy.Command(s.VHost, changed)
+}
+
 // ReadPolicies reads the policies and the operator policies.
 func ReadPolicies(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	var policies, operators []management.Policy
@@ -79,6 +89,7 @@ func (s *Snapshot) ExchangePolicy(name string) *policy.Policy {
 type PolicyValue struct {
 	Source string // such as "operator policy limits"
 	Value  any
+	Policy *policy.Policy // nil if the policies could not be read
 }
 
 // PolicyValues returns a key's values in a queue's operator policy and regular policy. If both set
@@ -86,7 +97,7 @@ type PolicyValue struct {
 // key, only the operator policy's value is returned.
 func (s *Snapshot) PolicyValues(q management.Queue, key string) (values []PolicyValue) {
 	if !s.Policies.Known() && q.Effective[key] != nil {
-		return []PolicyValue{{reportedPolicies(q), q.Effective[key]}}
+		return []PolicyValue{{Source: reportedPolicies(q), Value: q.Effective[key]}}
 	}
 	for _, p := range []*policy.Policy{
 		s.Policies.operator.Of(policy.Target{Name: q.Name, Kind: q.Type, ReportedPolicy: q.OperatorPolicy}),
@@ -95,7 +106,7 @@ func (s *Snapshot) PolicyValues(q management.Queue, key string) (values []Policy
 		if p == nil || p.Definition[key] == nil {
 			continue
 		}
-		values = append(values, PolicyValue{p.Title, p.Definition[key]})
+		values = append(values, PolicyValue{Source: p.Title, Value: p.Definition[key], Policy: p})
 		if _, isLimit := Integer(p.Definition[key]); !isLimit {
 			break
 		}
