@@ -72,7 +72,8 @@ const (
 	PolicyMaxLength Code = "policy-max-length"
 	// PolicyDropsMessages is a policy whose length limit or message TTL makes a queue of yours drop
 	// messages. It is not reported if the queue has a dead-letter exchange, or if the queue's own
-	// arguments set a limit that is as low.
+	// arguments set a limit that is as low. The code is also used for a policy that makes a
+	// short-lived queue reject messages, because that queue misses them while it is full.
 	PolicyDropsMessages Code = "policy-drops-messages"
 	// PolicyOverflow is a policy that overrides reject-publish on a queue of the ladder. That turns
 	// at-least-once dead-lettering off, so messages can be lost.

@@ -172,7 +172,33 @@ func TestFullShortLivedQueueIsNotedAndDelaysNoOthers(t *testing.T) {
 	sendMany(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), l, 50, "news", boundDestination)
 	fixture.WaitForCount(t, s.url, boundQueue, 50)
 	s.until("it notes the full queue", func() bool { return strings.Contains(s.notes(), "are full, and lose the messages that fall due: pod.") })
+	assert.Equal(t, []string{"warning policy-drops-messages policy pod"}, headlines(s.inspect()))
+}
+
+func TestRemediesForAPolicyThatLimitsShortLivedQueues(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, brief)
+	l, ctx := s.ladder, fixture.Unhurried(t)
+	s.ruleQueues("pod", true, map[string]any{"max-length": 1})
+	s.ruleQueues("pod", false, map[string]any{"overflow": "reject-publish"})
+	limited := shortLived()
+	limited["x-max-length"] = int64(5)
+	limited["x-overflow"] = "reject-publish"
+	for queue, arguments := range map[string]amqp.Table{"pod": shortLived(), "pod-with-arguments": limited} {
+		objects := ops.ConsumerObjects{Queue: queue, Arguments: arguments, Destinations: []string{"news"}}
+		require.NoError(t, s.newOperator(withoutAPI).Declare(ctx, objects))
+	}
+	found, report := s.reports(ops.PolicyDropsMessages, "operator policy pod", "short-lived queues pod.")
+	assert.Len(t, report.Findings, 1)
+	assert.Contains(t, found.Remedy, " isolate pod`")
+
+	require.NoError(t, isolate(ctx, s.operator, checked, "pod"))
 	s.healthy()
+	sendMany(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), l, 1, "news")
+	for _, queue := range []string{"pod", "pod-with-arguments"} {
+		s.waitForDepth(queue, 1)
+		assert.Equal(t, l.EntryQueue(queue), s.take(queue)[0].Exchange)
+	}
 }
 
 // strandRoute leaves a route without its queue, as a crash of a broker with Mnesia can.
