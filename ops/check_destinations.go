@@ -92,7 +92,7 @@ func (d *diagnosis) checkDestinationQueue(name string) {
 	if _, exposed := slices.BinarySearch(d.directQueues, name); !exposed {
 		effect := " While it is down, its messages wait in its entry queue."
 		if d.behindSharedEntry[name] {
-			effect = " While it is down, messages that fall due for it are lost."
+			effect = " While it is down, its messages are lost."
 		}
 		d.checkRunning(object, q, effect)
 		return

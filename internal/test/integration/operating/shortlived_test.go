@@ -171,7 +171,7 @@ func TestFullShortLivedQueueIsNotedAndDelaysNoOthers(t *testing.T) {
 	require.NoError(t, s.newOperator(withoutAPI).Declare(ctx, ops.ConsumerObjects{Queue: "pod", Arguments: shortLived(), Destinations: []string{"news"}}))
 	sendMany(t, fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(s.url)}), l, 50, "news", boundDestination)
 	fixture.WaitForCount(t, s.url, boundQueue, 50)
-	s.until("it notes the full queue", func() bool { return strings.Contains(s.notes(), "are full, and lose the messages that fall due: pod.") })
+	s.until("it notes the full queue", func() bool { return strings.Contains(s.notes(), "are full, and miss messages: pod.") })
 	assert.Equal(t, []string{"warning policy-drops-messages policy pod"}, headlines(s.inspect()))
 }
 
