@@ -68,14 +68,19 @@ func (c *Subscriber) startEpoch(ctx context.Context, on *session.Session) (*epoc
 		if err != nil {
 			return nil, err
 		}
-		defer done()
-		defer c.open.setups.Go(func() { c.config.FinishDeclare(ctx, on) })
-		return c.declareAndSubscribe(ctx, on)
+		declared := sync.OnceFunc(func() {
+			c.open.setups.Go(func() { c.config.FinishDeclare(ctx, on) })
+			done()
+		})
+		defer declared()
+		return c.declareAndSubscribe(ctx, on, declared)
 	}, (*epoch).close)
 	return ep, c.replaceTransientRefusal(err)
 }
 
-func (c *Subscriber) declareAndSubscribe(ctx context.Context, on *session.Session) (ep *epoch, err error) {
+// declareAndSubscribe calls declared() before it waits for a queue that may be down, so that the
+// wait holds up neither FinishDeclare nor the starts of other consumers.
+func (c *Subscriber) declareAndSubscribe(ctx context.Context, on *session.Session, declared func()) (ep *epoch, err error) {
 	setupCtx, cancel := context.WithTimeout(session.Detach(ctx), c.config.SetupTimeout)
 	defer cancel()
 	info, err := c.config.Declare(setupCtx, on)
@@ -97,6 +102,9 @@ func (c *Subscriber) declareAndSubscribe(ctx context.Context, on *session.Sessio
 	}
 	if state.Wait > subscribeLeadTime && !ep.traits.mayAutoDelete {
 		return ep, nil // the consumer subscribes shortly before its next permit
+	}
+	if c.mayBeClassic(ep) {
+		declared()
 	}
 	ep.initial, err = c.openSubscription(ctx, setupCtx, ep)
 	return ep, err
@@ -122,7 +130,16 @@ func (c *Subscriber) openSubscription(ctx, setupCtx context.Context, ep *epoch) 
 	if c.config.RespectsIsolation() {
 		s.consumerTag = entry.ConsumerTag
 	}
-	if err := ep.session.Call(setupCtx, func() error { return s.open(ctx, ep.session, &c.config, &c.overruns) }); err != nil {
+	consume := func() error { return s.consume(ctx, &c.config, &c.overruns) }
+	err := ep.session.Call(setupCtx, func() error { return s.openChannel(ctx, ep.session) })
+	switch {
+	case err != nil:
+	case c.mayBeClassic(ep):
+		err = c.awaitQueue(ctx, ep.session, consume)
+	default:
+		err = ep.session.Call(setupCtx, consume)
+	}
+	if err != nil {
 		return nil, session.Explain(err)
 	}
 	c.open.add(s)
@@ -153,10 +170,9 @@ func (c *Subscriber) runEpoch(ctx, untilRejoin context.Context, ep *epoch, start
 	return c.dispatchUntilPaused(ctx, untilRejoin, ep)
 }
 
-// replaceTransientRefusal replaces two broker errors that only another application can resolve: the
-// queue has an exclusive consumer, or the queue's owner has yet to declare it. The new errors do
-// not wrap the broker's error, so the Subscriber treats them as temporary: it keeps retrying, and
-// logs no suggested fix. Other errors are returned unchanged.
+// replaceTransientRefusal replaces the broker's errors that pass without a change to this program.
+// The new errors are not [session.Refused], so the Subscriber treats them as temporary: it keeps
+// retrying, and logs no suggested fix. Other errors are returned unchanged.
 func (c *Subscriber) replaceTransientRefusal(err error) error {
 	refused, ok := errors.AsType[*amqp.Error](err)
 	switch {
@@ -169,6 +185,12 @@ func (c *Subscriber) replaceTransientRefusal(err error) error {
 		return fmt.Errorf("queue %s has an exclusive consumer: waiting for it to end", c.config.Queue)
 	case errors.Is(err, session.ErrMissing) && strings.HasPrefix(refused.Reason, "NOT_FOUND - no queue") && c.config.IsForeign():
 		return declare.QueueGoneError(c.config.Queue)
+	// The declaration does not put off the x-expires of an existing queue.
+	case strings.HasPrefix(refused.Reason, "NOT_FOUND - no queue '"+c.config.Queue+"'") && !c.config.Passive && !c.WasReady():
+		return fmt.Errorf("queue %s was deleted or has expired during the start", c.config.Queue)
+	case session.NodeDown(refused):
+		c.closeBound()
+		return fmt.Errorf("a queue is unavailable, and its node may be down: %w", err)
 	}
 	return err
 }

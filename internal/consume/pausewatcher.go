@@ -215,6 +215,18 @@ func (w *pauseWatcher) hintExists(ctx context.Context, consuming *session.Sessio
 	return hinted.Load(), err
 }
 
+// probeNode makes an idle session leave its node if the node does not answer a write. The check for
+// the hint is such a write. hintExists explains why a busy session must not send it.
+func (w *pauseWatcher) probeNode(ctx context.Context, on *session.Session) {
+	if !w.names.CanPause(on.VHost()) || !on.Idle() {
+		return
+	}
+	_ = on.Call(session.InBackground(ctx), func() error {
+		_, err := w.names.PauseHint().Peek(ctx, on, false)
+		return err
+	})
+}
+
 // untilResumed returns a context that ends when the queue is resumed. If untilRefused is true, the
 // context also ends on ACCESS_REFUSED, so that the next call of refresh reports the error.
 func (w *pauseWatcher) untilResumed(ctx context.Context, on *session.Session, untilRefused bool) (context.Context, context.CancelFunc) {

@@ -186,8 +186,8 @@ func (s *Session) DoForQueue(ctx context.Context, queue string, f func(*amqp.Cha
 }
 
 // PipelineForQueue is like Pipeline, but uses a temporary connection when DoForQueue would.
-func (s *Session) PipelineForQueue(ctx context.Context, queue string, request Request) error {
-	return s.isolateIfUnsafeName(ctx, queue, func(on *Session) error { return on.Pipeline(ctx, request) })
+func (s *Session) PipelineForQueue(ctx context.Context, queue string, requests ...Request) error {
+	return s.isolateIfUnsafeName(ctx, queue, func(on *Session) error { return on.Pipeline(ctx, requests...) })
 }
 
 // IsUnsafeName reports whether an error text with a queue's name could be truncated inside a

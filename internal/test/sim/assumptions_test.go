@@ -32,6 +32,7 @@ var assumptions = []struct{ behaviour, test string }{
 	{"the refusal of x-stream-offset names the queue's type", "TestBrokerNamesTheQueueTypeWhenItRefusesAnOffset"},
 	{"a node without its peers answers reads, but no writes", "TestFaultLongNodeLosesItsPeers"},
 	{"writes can hang on all nodes, while reads and queues work", "TestFaultLongNodeFreezesWithMnesia"},
+	{"a classic queue's dead node blocks only channels that ask the queue", "TestFaultLongNodeOfAClassicQueueIsKilled"},
 
 	{"topic exchanges route by pattern, also to other exchanges", "TestConformance"},
 	{"a queue dead-letters a message with its key after x-message-ttl", "TestConformance"},

@@ -110,7 +110,8 @@ type queue struct {
 
 	confirmGap time.Duration // if set, the time from one confirm to the next
 	confirming period
-	silent     bool // it answers no subscription
+	silent     bool   // it answers no subscription
+	nodeDown   period // of a classic queue
 }
 
 type message struct {
@@ -376,6 +377,16 @@ func (b *broker) cutConnections() {
 		c.close()
 	}
 	b.connections = nil
+}
+
+// killNodeOf makes a classic queue unavailable for a time, and cancels its consumers.
+func (b *broker) killNodeOf(name string, downtime time.Duration) {
+	q := b.queues[name]
+	q.nodeDown.extend(downtime)
+	for _, ch := range slices.Clone(q.consumers) {
+		ch.cancel()
+		ch.send(protocol.BasicCancel, ch.consumerTag, true)
+	}
 }
 
 // restart loses the transient messages of classic queues, and refuses connections for a time.

@@ -160,7 +160,11 @@ func (ch *channel) sendContent(m message) {
 func (ch *channel) refusef(code uint16, format string, args ...any) {
 	ch.broker.load.errors++
 	ch.close()
-	ch.send(protocol.ChannelClose, code, fmt.Sprintf(format, args...), ch.current)
+	text := fmt.Sprintf(format, args...)
+	if len(text) > 255 {
+		text = text[:252] + "..."
+	}
+	ch.send(protocol.ChannelClose, code, text, ch.current)
 }
 
 // requireExchange refuses the current method and returns false if an exchange is missing.
@@ -173,10 +177,33 @@ func (ch *channel) requireExchange(name string) bool {
 
 // requireQueue is requireExchange for a queue.
 func (ch *channel) requireQueue(name string) bool {
-	if ch.broker.queues[name] == nil {
+	switch q := ch.broker.queues[name]; {
+	case q == nil:
 		ch.refusef(amqp.NotFound, "NOT_FOUND - no queue '%s' in vhost '/'", name)
+	case q.nodeDown.active() && ch.broker.version == oldVersion:
+		ch.refusef(amqp.NotFound, "NOT_FOUND - home node 'c' of durable queue '%s' in vhost '/' is down or inaccessible", name)
 	}
 	return !ch.closed
+}
+
+// askQueue calls answer when the queue's node is up, or refuses the current method after a while.
+func (ch *channel) askQueue(q *queue, answer func()) {
+	const patience = 66 * time.Second
+	if !q.nodeDown.active() {
+		answer()
+		return
+	}
+	ch.hanging = true
+	ch.broker.after(min(q.nodeDown.remaining(), patience), func() {
+		ch.hanging = false
+		switch {
+		case ch.closed:
+		case q.nodeDown.active():
+			ch.refusef(amqp.NotFound, "NOT_FOUND - failed to perform operation on queue '%s' in vhost '/' due to timeout", q.name)
+		default:
+			answer()
+		}
+	})
 }
 
 func (ch *channel) declareExchange(d *protocol.Decoder) {
@@ -209,7 +236,7 @@ func (ch *channel) declareQueue(d *protocol.Decoder) {
 	}
 	if ch.requireQueue(name) && !options.Has(protocol.DeclareNoWait) {
 		q := ch.broker.queues[name]
-		ch.send(protocol.QueueDeclareOK, name, uint32(len(q.ready)), uint32(len(q.consumers)))
+		ch.askQueue(q, func() { ch.send(protocol.QueueDeclareOK, name, uint32(len(q.ready)), uint32(len(q.consumers))) })
 	}
 }
 
@@ -293,11 +320,13 @@ func (ch *channel) consume(d *protocol.Decoder) {
 		ch.hang()
 		return
 	}
-	ch.broker.history.addf("%v subscribes to %s with prefetch %d", ch, name, ch.prefetch)
-	ch.broker.checker.subscribed(ch, q)
-	ch.queue, ch.consumerTag, ch.noAck = q, tag, options.Has(protocol.ConsumeNoAck)
-	q.consumers = append(q.consumers, ch)
-	ch.send(protocol.BasicConsumeOK, tag)
+	ch.askQueue(q, func() {
+		ch.broker.history.addf("%v subscribes to %s with prefetch %d", ch, name, ch.prefetch)
+		ch.broker.checker.subscribed(ch, q)
+		ch.queue, ch.consumerTag, ch.noAck = q, tag, options.Has(protocol.ConsumeNoAck)
+		q.consumers = append(q.consumers, ch)
+		ch.send(protocol.BasicConsumeOK, tag)
+	})
 }
 
 // cancel ends the channel's consumer, which keeps its unacknowledged messages.

@@ -319,7 +319,7 @@ func TestConsumersThatDialACutNodeKeepSharingAConnection(t *testing.T) {
 	})
 }
 
-func TestSilentQueueInterruptsItsNeighbourOnce(t *testing.T) {
+func TestSilentQuorumQueueInterruptsItsNeighbourOnce(t *testing.T) {
 	t.Parallel()
 	for _, urls := range []int{1, 3} {
 		inCluster(t, func(s service, passive bool) {
@@ -327,7 +327,10 @@ func TestSilentQueueInterruptsItsNeighbourOnce(t *testing.T) {
 			s.connection.URLs, s.connection.Logger = s.connection.URLs[:urls], slog.New(slog.NewTextHandler(log, nil))
 			s.reachOnly("")
 			<-s.consume(workQueue, passive, 0).Ready()
-			s.broker.update(func() { s.broker.declareQueue("silent", nil); s.broker.queues["silent"].silent = true })
+			s.broker.update(func() {
+				s.broker.declareQueue("silent", amqp.Table{"x-queue-type": "quorum"})
+				s.broker.queues["silent"].silent = true
+			})
 			waiting := s.consume("silent", passive, 0)
 			time.Sleep(10 * time.Minute)
 			assert.Equal(t, 1, log.count(`retrying" queue=work`), "with %d URLs", urls)
