@@ -196,3 +196,16 @@ func TestQueueThatExpiresDuringTheStartIsDeclaredAgain(t *testing.T) {
 		assert.NoError(s.t, c.Healthy())
 	})
 }
+
+func TestFailedQueueThatIsDownDelaysNoStart(t *testing.T) {
+	t.Parallel()
+	for _, version := range []string{oldVersion, newVersion} {
+		inCluster(t, func(s service, passive bool) {
+			s.broker.update(func() { s.broker.version = version })
+			s.killNodeOf(failedQueue)
+			began := time.Now()
+			<-s.consume(workQueue, passive, 0).Ready()
+			assert.Less(s.t, time.Since(began), time.Second)
+		})
+	}
+}

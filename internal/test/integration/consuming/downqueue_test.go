@@ -18,7 +18,8 @@ import (
 )
 
 // TestFaultLongNodeOfAClassicQueueIsKilled has a service that runs already, and one that starts
-// during the outage. Each consumes classic queues of the killed node, and a healthy quorum queue.
+// during the outage. Each consumes classic queues of the killed node, and a healthy quorum queue
+// whose failed queue is on that node too.
 func TestFaultLongNodeOfAClassicQueueIsKilled(t *testing.T) {
 	t.Parallel()
 	const outage = 80 * time.Second // with Khepri, the broker refuses a subscription after about 66 s
@@ -36,6 +37,8 @@ func TestFaultLongNodeOfAClassicQueueIsKilled(t *testing.T) {
 		_, err := onThirdNode.QueueDeclare(config.Queue, true, false, false, false, classic)
 		require.NoError(t, err)
 	}
+	_, err := onThirdNode.QueueDeclare("failed", true, false, false, false, classic)
+	require.NoError(t, err)
 	ch := fixture.Declare(t, l, url)
 
 	var log fixture.LockedBuffer
@@ -49,7 +52,7 @@ func TestFaultLongNodeOfAClassicQueueIsKilled(t *testing.T) {
 	// startService returns the context of a handler that does not return.
 	startService := func(healthyQueue string) context.Context {
 		connection := &ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.NewTextHandler(&log, nil))}
-		healthy, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: connection, Queue: healthyQueue})
+		healthy, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: connection, Queue: healthyQueue, FailedQueue: "failed"})
 		require.NoError(t, err)
 		parts := []ladder.Part{healthy.With(block)}
 		for _, config := range onClassicQueues {
