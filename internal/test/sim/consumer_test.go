@@ -1,6 +1,7 @@
 package sim_test
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"testing"
@@ -29,7 +30,7 @@ func withWorkSite(t *testing.T, config ladder.Config, test func(workSite)) {
 		t.Cleanup(func() { time.Sleep(stallLimit) })
 		s.checker.publishing(s.messages[0])
 		var err error
-		config.Levels = levels
+		config.Levels = cmp.Or(config.Levels, levels)
 		s.ladder, err = ladder.New(config)
 		require.NoError(t, err)
 		s.publisher, _ = s.readyPublisher()

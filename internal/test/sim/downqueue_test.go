@@ -209,3 +209,19 @@ func TestFailedQueueThatIsDownDelaysNoStart(t *testing.T) {
 		})
 	}
 }
+
+// After a reconnect, a program looks for the queues of another library's ladder.
+func TestClassicLevelThatIsDownDelaysNoReconnect(t *testing.T) {
+	t.Parallel()
+	withWorkSite(t, ladder.Config{Format: ladder.FormatCelery, QueueType: ladder.Classic, Levels: 28}, func(s workSite) {
+		s.broker.update(func() { s.broker.version = newVersion })
+		s.broker.update(func() {
+			s.broker.killNodeOf(s.ladder.Level(s.ladder.Config().Levels-1), downtime)
+			s.broker.cutConnections()
+		})
+		time.Sleep(time.Second)
+		ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Second)
+		defer cancel()
+		assert.NoError(s.t, s.publisher.Ping(ctx))
+	})
+}
