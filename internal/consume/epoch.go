@@ -170,9 +170,9 @@ func (c *Subscriber) runEpoch(ctx, untilRejoin context.Context, ep *epoch, start
 	return c.dispatchUntilPaused(ctx, untilRejoin, ep)
 }
 
-// replaceTransientRefusal replaces the broker's errors that pass without a change to this program.
-// The new errors are not [session.Refused], so the Subscriber treats them as temporary: it keeps
-// retrying, and logs no suggested fix. Other errors are returned unchanged.
+// replaceTransientRefusal replaces the broker's refusals that are temporary. The new errors are not
+// [session.Refused], so the Subscriber keeps retrying, and logs no suggested fix. Other errors are
+// returned unchanged.
 func (c *Subscriber) replaceTransientRefusal(err error) error {
 	refused, ok := errors.AsType[*amqp.Error](err)
 	switch {
@@ -185,12 +185,21 @@ func (c *Subscriber) replaceTransientRefusal(err error) error {
 		return fmt.Errorf("queue %s has an exclusive consumer: waiting for it to end", c.config.Queue)
 	case errors.Is(err, session.ErrMissing) && strings.HasPrefix(refused.Reason, "NOT_FOUND - no queue") && c.config.IsForeign():
 		return declare.QueueGoneError(c.config.Queue)
-	// The declaration does not put off the x-expires of an existing queue.
-	case strings.HasPrefix(refused.Reason, "NOT_FOUND - no queue '"+c.config.Queue+"'") && !c.config.Passive && !c.WasReady():
+	case c.hasExpiredAtStart(refused):
 		return fmt.Errorf("queue %s was deleted or has expired during the start", c.config.Queue)
 	case session.NodeDown(refused):
-		c.closeBound()
+		isOwnQueue := strings.Contains(refused.Reason, " queue '"+c.config.Queue+"'")
+		if isOwnQueue && session.HomeNodeDown(err) { // Mnesia can't bind the queue until the node is back
+			c.closeBound()
+		}
 		return fmt.Errorf("a queue is unavailable, and its node may be down: %w", err)
 	}
 	return err
+}
+
+// hasExpiredAtStart reports whether the queue is gone although the first start has just declared
+// it. A declaration with no-wait does not reset the expiry timer of an existing queue.
+func (c *Subscriber) hasExpiredAtStart(refused *amqp.Error) bool {
+	isGone := strings.HasPrefix(refused.Reason, "NOT_FOUND - no queue '"+c.config.Queue+"'")
+	return isGone && !c.config.Passive && !c.WasReady()
 }

@@ -19,13 +19,19 @@ const minChannels = 3
 // long-lived channels.
 type channelSlots struct {
 	calls          chan struct{} // a quarter of the channels, for short calls such as declarations
+	hangingCalls   chan struct{} // half of the calls; see TryAcquireHangSlot
 	longLived      chan struct{} // the other channels, for OpenChannel
 	consumerStarts chan struct{} // limits how many consumers start at once; see AcquireStartSlot
 }
 
 func newChannelSlots(limit int) channelSlots {
 	calls := max(limit/4, 1)
-	return channelSlots{make(chan struct{}, calls), make(chan struct{}, limit-calls), make(chan struct{}, maxConcurrentStarts)}
+	return channelSlots{
+		calls:          make(chan struct{}, calls),
+		hangingCalls:   make(chan struct{}, max(calls/2, 1)),
+		longLived:      make(chan struct{}, limit-calls),
+		consumerStarts: make(chan struct{}, maxConcurrentStarts),
+	}
 }
 
 func checkChannelMax(limit int) error {
@@ -80,6 +86,17 @@ func (s *Session) AcquireStartSlot(ctx context.Context) (done func(), err error)
 		}, nil
 	case <-ctx.Done():
 		return nil, NotConnected(ctx.Err())
+	}
+}
+
+// TryAcquireHangSlot reports whether a call that can hang would leave enough channels for other
+// calls. If it would, call done() after that call.
+func (s *Session) TryAcquireHangSlot() (done func(), ok bool) {
+	select {
+	case s.slots.hangingCalls <- struct{}{}:
+		return func() { <-s.slots.hangingCalls }, true
+	default:
+		return nil, false
 	}
 }
 

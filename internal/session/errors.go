@@ -77,6 +77,12 @@ func NodeDown(refused *amqp.Error) bool {
 	return refused.Code == amqp.NotFound && queueUnreachablePattern.MatchString(refused.Reason)
 }
 
+// HomeNodeDown reports whether err is Mnesia's refusal of a call about a queue whose node is down.
+func HomeNodeDown(err error) bool {
+	refused, ok := errors.AsType[*amqp.Error](err)
+	return ok && strings.HasPrefix(refused.Reason, "NOT_FOUND - home node ")
+}
+
 // errNoAnswer is the reason for dropping a session when the broker does not answer a call.
 var errNoAnswer = errors.New("no answer from the broker")
 

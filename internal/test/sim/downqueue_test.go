@@ -14,6 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
+	"github.com/rabbitladder/ladder/internal/inside"
 )
 
 // This file tests consumers of classic queues whose node is down.
@@ -153,6 +155,55 @@ func TestPausedQueueThatIsDownEndsNoConnection(t *testing.T) {
 	})
 }
 
+// A paused consumer asks its queue from time to time, and each such call hangs on a channel.
+func TestManyPausedQueuesThatAreDownDelayNoStart(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(s service, passive bool) {
+		for i := range s.connection.URLs {
+			s.connection.URLs[i] += "?channel_max=40"
+		}
+		for i := range 20 {
+			queue := fmt.Sprint("classic", i)
+			names := entry.Of(s.ladder.String(), queue)
+			s.setMark(names.Paused())
+			s.setMark(names.PauseHint())
+			<-s.start(s.classicConfig(queue, passive)).Ready()
+			s.killNodeOf(queue)
+		}
+		time.Sleep(20 * time.Second)
+		began := time.Now()
+		<-s.consume(workQueue, passive, 0).Ready()
+		assert.Zero(s.t, time.Since(began))
+	})
+}
+
+// Only a queue that is down excuses a consumer, because the others' messages could be parked.
+func TestOnlyItsOwnQueueEndsTheWaitForAConsumersBindings(t *testing.T) {
+	t.Parallel()
+	for _, ownQueue := range []bool{false, true} {
+		inCluster(t, func(s service, _ bool) {
+			s.broker.update(func() { s.broker.version = oldVersion })
+			config := s.classicConfig("classic", false)
+			down := "classic"
+			if !ownQueue {
+				down = s.ladder.EntryQueue("classic")
+				s.broker.update(func() { s.broker.declareQueue(down, nil) })
+			}
+			s.killNodeOf(down)
+			c := s.start(config)
+			time.Sleep(10 * time.Second)
+			require.ErrorContains(s.t, c.Healthy(), downReason)
+			select {
+			case <-inside.Of(s.ladder).Subscriber(c).Bound():
+				assert.True(s.t, ownQueue)
+			default:
+				assert.False(s.t, ownQueue)
+			}
+			time.Sleep(downtime + time.Minute)
+		})
+	}
+}
+
 // To a node that has lost its peers, their classic queues are down.
 func TestConsumerOfAnUnreachableQueueLeavesACutNode(t *testing.T) {
 	t.Parallel()
@@ -177,7 +228,7 @@ func TestConsumerOfAnUnreachableQueueLeavesACutNode(t *testing.T) {
 	})
 }
 
-// A declaration that does not ask the queue does not put off its x-expires either.
+// A declaration with no-wait does not reset the queue's expiry timer.
 func TestQueueThatExpiresDuringTheStartIsDeclaredAgain(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(s service, _ bool) {
@@ -208,6 +259,21 @@ func TestFailedQueueThatIsDownDelaysNoStart(t *testing.T) {
 			assert.Less(s.t, time.Since(began), time.Second)
 		})
 	}
+}
+
+func TestFailedQueueThatWasDownIsDeclaredAgain(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(s service, _ bool) {
+		s.broker.update(func() { s.broker.version = oldVersion })
+		s.killNodeOf(failedQueue)
+		<-s.consume(workQueue, false, 0).Ready()
+		s.broker.update(func() {
+			delete(s.broker.queues, failedQueue)
+			s.broker.cutConnections()
+		})
+		time.Sleep(time.Minute)
+		s.broker.update(func() { assert.Contains(s.t, s.broker.queues, failedQueue) })
+	})
 }
 
 // After a reconnect, a program looks for the queues of another library's ladder.

@@ -40,7 +40,7 @@ func (s workSite) firstQueues(destination string, delay time.Duration) (names []
 	return names
 }
 
-func (s workSite) setMark(mark entry.Mark) {
+func (s *simulation) setMark(mark entry.Mark) {
 	s.broker.update(func() {
 		s.broker.exchanges[string(mark)] = &exchange{kind: amqp.ExchangeFanout, bindings: []binding{{destination: string(mark)}}}
 	})
