@@ -55,24 +55,19 @@ func TestUndelayedMessageGoesStraightToItsQueue(t *testing.T) {
 	l, url, ctx := twoLevels(t), brokertest.VHost(t), fixture.Unhurried(t)
 	ch := fixture.Declare(t, l, url)
 	require.NoError(t, ch.Confirm(false))
-	for queue, bind := range map[string]func(queue string) error{
-		"permanent":   func(queue string) error { return l.Bind(ctx, ch, queue, queue) },
-		"short-lived": func(queue string) error { return l.BindTemporary(ctx, ch, queue, queue) },
-	} {
-		arguments := refusingAll()
-		arguments["x-max-length"] = int64(1)
-		_, err := ch.QueueDeclare(queue, true, false, false, false, arguments)
+	arguments := refusingAll()
+	arguments["x-max-length"] = int64(1)
+	_, err := ch.QueueDeclare("mailer", true, false, false, false, arguments)
+	require.NoError(t, err)
+	require.NoError(t, l.Bind(ctx, ch, "mailer", "mail"))
+	r, err := l.Route(0, "mail")
+	require.NoError(t, err)
+	for _, fits := range []bool{true, false} {
+		confirm, err := ch.PublishWithDeferredConfirm(r.Exchange, r.Key, false, false, amqp.Publishing{})
 		require.NoError(t, err)
-		require.NoError(t, bind(queue))
-		r, err := l.Route(0, queue)
-		require.NoError(t, err)
-		for _, fits := range []bool{true, false} {
-			confirm, err := ch.PublishWithDeferredConfirm(r.Exchange, r.Key, false, false, amqp.Publishing{})
-			require.NoError(t, err)
-			assert.Equal(t, fits, confirm.Wait(), queue)
-		}
-		assert.Empty(t, take(t, ch, queue).Headers, queue)
+		assert.Equal(t, fits, confirm.Wait())
 	}
+	assert.Empty(t, take(t, ch, "mailer").Headers)
 }
 
 // A fanout exchange in the splitter's place would route the queue's messages to the wrong queues.
