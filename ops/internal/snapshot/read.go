@@ -63,6 +63,7 @@ func readFromAPI(ctx context.Context, client *broker.Client, s *Snapshot) error 
 		Optional("memory and disk alarms", readAlarms),
 		Optional("which nodes run, and since when", ReadNodes),
 		Optional("policies", ReadPolicies),
+		Optional("the routes of short-lived queues", readPresences),
 		Optional("where the bound queues dead-letter", readDeadLetterRoutes),
 		readConnectedExchanges, readOtherLadders, readFailedQueues, readConsumerQueues, findLeftovers,
 		Optional("whether dead-letter queues exist", readDeadLetterTargets),

@@ -85,8 +85,7 @@ func (s *Snapshot) UsesSharedEntry(l *ladder.Ladder) bool {
 	return len(s.Leftovers.DeadEnds)+len(s.BehindSharedEntry(l)) > 0
 }
 
-// readSharedEntry reads the shared entry queue with its exchanges, and the bindings of the presence
-// exchanges, if the ladder uses them.
+// readSharedEntry reads the shared entry queue and its exchanges, if the ladder uses them.
 func readSharedEntry(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	if !s.UsesSharedEntry(client.Ladder) {
 		return nil
@@ -95,12 +94,17 @@ func readSharedEntry(ctx context.Context, client *broker.Client, s *Snapshot) er
 	if err := readExchanges(ctx, client, s, []string{name, entry.SharedInput(client.Ladder.String())}); err != nil {
 		return err
 	}
+	return client.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), []string{name}))
+}
+
+// readPresences reads the bindings of the presence exchanges. It skips those of exclusive queues,
+// which can be very many, and whose routes last no longer than the programs that have made them.
+func readPresences(ctx context.Context, client *broker.Client, s *Snapshot) error {
 	var presences []string
 	for queue := range s.BehindSharedEntry(client.Ladder) {
-		presences = append(presences, entry.Of(client.Ladder.String(), queue).Presence())
+		if !s.Queue[queue].Exclusive {
+			presences = append(presences, entry.Of(client.Ladder.String(), queue).Presence())
+		}
 	}
-	if err := readBindings(ctx, client, s, presences); err != nil {
-		return err
-	}
-	return client.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), []string{name}))
+	return readBindings(ctx, client, s, presences)
 }

@@ -90,7 +90,7 @@ func TestStoredShortcutIsFoundAndRemoved(t *testing.T) {
 	undelayed, err := l.Route(0, "news")
 	require.NoError(t, err)
 	s.do(func(ch *amqp.Channel) error { return ch.QueueBind("old", undelayed.Key, presence, false, nil) })
-	assert.Regexp(t, "past .* to old\\. .*`ladder bind`", s.notes())
+	assert.Regexp(t, "bypass .* to old\\. .*`ladder bind`", s.notes())
 	s.healthy()
 
 	require.NoError(t, s.operator.Bind(ctx, "old", "news"))
