@@ -8,7 +8,7 @@ import (
 )
 
 // This file defines all objects between a ladder's delivery exchange and the users' queues and
-// exchanges. Declarations, renewals, checks, exports and the cleaning all derive from these lists.
+// exchanges. Package entry names them.
 
 // A Ladder has what the routes need to know about a ladder.
 type Ladder struct {
@@ -30,7 +30,7 @@ func (l Ladder) To(queue string) Target {
 	return Target{Ladder: l, Name: queue, Names: entry.Of(l.Name, queue)}
 }
 
-// Of returns the target that names belong to. Its Name is "" if names have only a hash of it.
+// Of returns the target of the given names. Its Name is "" if they have only a hash of it.
 func (l Ladder) Of(names entry.Names) Target {
 	return Target{Ladder: l, Name: names.Target(), Names: names}
 }
@@ -156,7 +156,7 @@ func (l Ladder) ToExchange(exchange string) Objects {
 
 // FindExchange returns the exchange of this name, if it belongs to any route of the ladder.
 func (l Ladder) FindExchange(name string) (Exchange, bool) {
-	for _, e := range l.objectsBeside(name).Exchanges() {
+	for _, e := range l.candidatesFor(name).Exchanges() {
 		if e.Name == name {
 			return e, true
 		}
@@ -164,8 +164,8 @@ func (l Ladder) FindExchange(name string) (Exchange, bool) {
 	return Exchange{}, false
 }
 
-// objectsBeside returns the only objects that can include an exchange of this name.
-func (l Ladder) objectsBeside(name string) Objects {
+// candidatesFor returns the only objects that can include an exchange of this name.
+func (l Ladder) candidatesFor(name string) Objects {
 	if names, ok := entry.Owner(l.Name, name); ok {
 		return l.Of(names).Objects(Split)
 	}

@@ -68,7 +68,13 @@ func (t Target) bind(r Route, key string) []Step {
 		// Removing a binding that never exists makes the broker check the user's topic permission.
 		// Without that check, the queue would get a forbidden destination's messages from the output.
 		permitted := Unbind(t.toExchange(entry.SharedInput(t.Ladder.Name), key))
-		return []Step{permitted, t.fromShared(key), t.toExchange(presence, key), Unbind(direct), Unbind(t.Shortcut(key))}
+		return []Step{
+			permitted,
+			t.fromShared(key),
+			t.toExchange(presence, key),
+			Unbind(direct),
+			Unbind(t.Shortcut(key)),
+		}
 	case Split:
 		return []Step{t.undelayed(splitter, key), t.toExchange(splitter, key), Unbind(direct)}
 	case Isolated:

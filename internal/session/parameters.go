@@ -94,7 +94,8 @@ func tlsParameter(url string) (setting parameter, found bool) {
 		case p.isTLSSwitch():
 			return p, true
 		case p.isTLSSetting(), p.suggestsTLS():
-			setting, found = p, true
+			setting = p
+			found = true
 		}
 	}
 	return setting, found && !isSwitchedOff

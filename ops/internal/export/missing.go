@@ -32,12 +32,12 @@ func (f *File) Missing() (internal []Exchange, others []Reference) {
 			continue
 		}
 		seen[r] = true
-		splitter, isSplitter := ownerOfSplitter(r)
+		_, isSplitter := ownerOfSplitter(r)
 		isMark := isSplitter && f.marks[r]
 		if e, ok := routeExchange(r); ok && !isMark {
 			internal = append(internal, Exchange{Reference: r, Kind: e.Kind, Arguments: e.Arguments(), AutoDelete: e.AutoDelete})
 			if isSplitter { // the input has no binding if its entry queue was deleted, but must still park messages
-				missing = append(missing, Reference{r.kind, r.VHost, splitter.Input()})
+				missing = append(missing, Reference{r.kind, r.VHost, e.Alternate})
 			}
 		} else if arguments, ours := argumentsOfInternalExchange(r.Name); ours && r.kind == ladder.ToExchange {
 			// The exchange that marks a queue as paused is auto-delete if a timer ends the pause.

@@ -91,7 +91,7 @@ func readSharedEntry(ctx context.Context, client *broker.Client, s *Snapshot) er
 		return nil
 	}
 	name := entry.SharedQueue(client.Ladder.String())
-	if err := readExchanges(ctx, client, s, []string{name, entry.SharedInput(client.Ladder.String())}); err != nil {
+	if err := readExchanges(ctx, client, s, broker.Internals.Routes(client.Ladder).SharedEntry().ExchangeNames()); err != nil {
 		return err
 	}
 	return client.Concurrently(ReadQueueFuncs(ctx, client, s, new(sync.Mutex), []string{name}))
