@@ -13,7 +13,8 @@ import (
 
 // An entry queue's name ends with that of its queue, so a policy for the user's queue can match
 // both. If the policy has a dead-letter-routing-key, the entry queue replaces the routing key of
-// each message. This file restores the key from x-death.
+// each message. This file restores the key from x-death. Package ops does the same for messages
+// that were parked because a level has replaced their key.
 
 // restoreEntryKeys returns a message as if no entry queue had replaced its routing key. If another
 // queue has dead-lettered the message since, only that queue's record in x-death changes, because
@@ -46,9 +47,8 @@ func (l *Ladder) restoreEntryKeys(d amqp.Delivery) amqp.Delivery {
 // keyBeforeEntry takes the exchange and the routing key with which a message has reached a queue.
 // If the message came from an entry queue, keyBeforeEntry returns the key that it had there.
 //
-// An entry queue's exchange is internal, so no publisher can use it. But RabbitMQ 3 keeps a record
-// that a publisher has forged. So x-death is ignored if the key has enough words to have passed the
-// ladder's bindings, even if the key is malformed.
+// An entry queue's exchange is internal, so no publisher can use it. If the key has enough words to
+// have passed the ladder's bindings, x-death is ignored, because RabbitMQ 3 keeps forged records.
 func (l *Ladder) keyBeforeEntry(exchange, key string, headers amqp.Table) string {
 	if !strings.Contains(exchange, entry.Infix) {
 		return key

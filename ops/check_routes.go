@@ -18,8 +18,8 @@ import (
 
 // This file checks the routes from the delivery exchange to the users' queues; see package route.
 
-// missingOf returns the objects that the broker lacks. It leaves out a binding if one of its ends is
-// missing or down, because that has a finding of its own.
+// missingOf returns the objects that the broker lacks. It leaves out a binding if one of its ends
+// is missing or down, because that has a finding of its own.
 func (d *diagnosis) missingOf(objects route.Objects) route.Objects {
 	s := d.snapshot
 	return slices.DeleteFunc(slices.Clone(objects), func(step route.Step) (isFine bool) {

@@ -123,7 +123,8 @@ func KindOf(info declare.QueueInfo) route.Kind {
 	return route.Temporary
 }
 
-// forgetRefusals makes the next binding try again to declare the objects that the broker has refused.
+// forgetRefusals makes the next binding try again to declare the objects that the broker has
+// refused.
 func (b *Binder) forgetRefusals() {
 	b.update(func(s *state) {
 		s.facts.Refused = route.Refusals{}

@@ -53,7 +53,7 @@ func (b *Binder) bindWithoutWaiting(ctx context.Context, on *session.Session) er
 	return b.bindAll(ctx, on, building)
 }
 
-// BindForPassive binds all that a passive consumer of the queue needs.
+// BindForPassive makes all bindings that a passive consumer of the queue needs.
 func (b *Binder) BindForPassive(ctx context.Context, on *session.Session, kind route.Kind) error {
 	b.update(func(s *state) { s.facts.Kind = kind })
 	return b.bindAll(ctx, on, building)
@@ -111,7 +111,8 @@ func (b *Binder) warnIfLadderHasNoEntries() {
 	}
 }
 
-// recordResult stores the result of binding the queue. It logs only the first of consecutive errors.
+// recordResult stores the result of binding the queue. It logs only the first of consecutive
+// errors.
 func (b *Binder) recordResult(err error) {
 	var isFirst bool
 	b.update(func(s *state) {

@@ -9,8 +9,8 @@ import (
 // This file isolates a queue, and ends that. An isolated queue's splitter lacks the bindings for
 // undelayed messages, so one bind or unbind switches a key.
 
-// Isolate isolates the queue, whose binding keys are given. Keys that do not pass through the queue's
-// splitter are moved there first.
+// Isolate isolates the queue, whose binding keys are given. Keys that do not pass through the
+// queue's splitter are moved there first.
 func (b *Binder) Isolate(ctx context.Context, on *session.Session, keys []string) error {
 	if err := b.bindAll(ctx, on, building); err != nil {
 		return err
@@ -41,8 +41,8 @@ func (b *Binder) EndIsolation(ctx context.Context, on *session.Session, keys []s
 	return b.bindToSplitter(ctx, on, keys)
 }
 
-// bindToSplitter gives keys the route that the mark asks for. Unlike a consumer, it returns an error
-// if the broker refuses the splitter.
+// bindToSplitter gives keys the route that the mark asks for. Unlike a consumer, it returns an
+// error if the broker refuses the splitter.
 func (b *Binder) bindToSplitter(ctx context.Context, on *session.Session, keys []string) error {
 	if err := b.bindKeys(ctx, on, keys, building); err != nil {
 		return err

@@ -11,9 +11,9 @@ import (
 
 // This file says which way a consumer's retries take, and binds that way.
 
-// RetriesUseEntry reports whether retries pass through the entry queue. It first declares that queue
-// if it was deferred. If that fails, retries go directly to the consumer's queue until the next
-// renewal.
+// RetriesUseEntry reports whether retries pass through the entry queue. It first declares that
+// queue if it was deferred. If that fails, retries go directly to the consumer's queue until the
+// next renewal.
 func (b *Binder) RetriesUseEntry(ctx context.Context, connect func(context.Context) (*session.Session, error)) bool {
 	if b.isDeferred() {
 		if on, err := connect(ctx); err == nil {
@@ -27,8 +27,8 @@ func (b *Binder) RetriesUseEntry(ctx context.Context, connect func(context.Conte
 // EntryDestination returns the destination that routes retries through the entry queue.
 func (b *Binder) EntryDestination() string { return b.queue.Names.Address() }
 
-// BindRetries binds the queue for retries, on the session that sends them. It ignores errors, because
-// it requests a renewal, which reports them.
+// BindRetries binds the queue for retries, on the session that sends them. It ignores errors,
+// because it requests a renewal, which reports them.
 func (b *Binder) BindRetries(ctx context.Context, on *session.Session, viaEntry bool) {
 	if b.config.Passive {
 		return

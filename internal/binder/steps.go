@@ -27,8 +27,8 @@ func Send(ctx context.Context, on session.Caller, steps []route.Step) error {
 // kind is "queue" or "exchange". The function returns other errors unchanged.
 type MismatchFunc func(err error, kind, name string, arguments map[string]any) error
 
-// Declare declares objects in one round trip. If the broker refuses one of them, Declare repeats the
-// steps one at a time, so that the error names that object.
+// Declare declares objects in one round trip. If the broker refuses one of them, Declare repeats
+// the steps one at a time, so that the error names that object.
 func Declare(ctx context.Context, on session.Caller, operation string, objects route.Objects, asMismatch MismatchFunc) error {
 	return declare.Batch(ctx, on, operation, requestsFor(on, objects), func() error {
 		return on.Do(ctx, func(ch *amqp.Channel) error {

@@ -37,7 +37,8 @@ func (b *Binder) Unbind(ctx context.Context, on session.Caller) error {
 	return errors.Join(err, indirect)
 }
 
-// mayHaveIndirectRoute reports false if each of the queue's marks is missing or hidden from the user.
+// mayHaveIndirectRoute reports false if each of the queue's marks is missing or hidden from the
+// user.
 func (b *Binder) mayHaveIndirectRoute(ctx context.Context, on session.Caller) bool {
 	names := b.queue.Names
 	return slices.ContainsFunc([]string{names.Splitter(), names.Presence(), string(names.Isolated())}, func(exchange string) bool {

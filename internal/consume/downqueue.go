@@ -10,8 +10,8 @@ import (
 )
 
 // This file waits for a classic queue whose node is down. With Khepri, the broker answers a
-// subscription to such a queue when the node is back, or refuses it after about 66 seconds. Only the
-// subscription's channel is blocked meanwhile, so the wait must not end the shared session.
+// subscription to such a queue when the node is back, or refuses it after about 66 seconds. Only
+// the subscription's channel is blocked meanwhile, so the wait must not end the shared session.
 
 // slowAnswer is how long a queue may take to accept a subscription before it seems to be down.
 const slowAnswer = 2 * time.Second
@@ -22,7 +22,8 @@ func (c *Subscriber) mayBeClassic(ep *epoch) bool {
 	return info.Classic || info.Ephemeral || unknown
 }
 
-// awaitQueue calls consume without a timeout. The consumer is unhealthy while the answer is overdue.
+// awaitQueue calls consume without a timeout. The consumer is unhealthy while the answer is
+// overdue.
 func (c *Subscriber) awaitQueue(ctx context.Context, on *session.Session, consume func() error) error {
 	answer := make(chan error, 1)
 	go func() { answer <- consume() }()

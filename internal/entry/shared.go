@@ -17,8 +17,8 @@ func SharedQueue(ladder string) string { return ladder + SharedInfix }
 // [Names.Fork].
 func SharedInput(ladder string) string { return SharedQueue(ladder) + "-in" }
 
-// Presence names the exchange that a short-lived queue has in place of a [Names.Splitter]. It routes
-// all messages to the [SharedInput].
+// Presence names the exchange that a short-lived queue has in place of a [Names.Splitter]. It
+// routes all messages to the [SharedInput].
 func (n Names) Presence() string { return SharedQueue(n.Ladder) + n.id }
 
 // ParsePresence is the inverse of [Names.Presence].

@@ -69,8 +69,8 @@ func (l Ladder) addressKey(names entry.Names) string {
 	return strings.Repeat("*.", l.Levels) + names.Address()
 }
 
-// presenceKey binds an auto-delete exchange to its queue, so that the exchange stays while the queue
-// has no other binding to it. It is not a routing key of any ladder.
+// presenceKey binds an auto-delete exchange to its queue, so that the exchange stays while the
+// queue has no other binding to it. It is not a routing key of any ladder.
 const presenceKey = "ladder-presence"
 
 // ForDestinations returns the objects of a route that only destinations use, and no retries.

@@ -1,5 +1,5 @@
-// Package route decides how a queue gets its messages from a ladder's delivery exchange. It lists the
-// objects of each route, and the bindings to add and remove for it. It does no I/O.
+// Package route decides how a queue gets its messages from a ladder's delivery exchange. It lists
+// the objects of each route, and the bindings to add and remove for it. It does no I/O.
 //
 // A level waits until each queue confirms a message, so a queue that is full, down or deleted can
 // stop the level. Only a delayed message comes from a level, and the routing key of an undelayed
@@ -21,8 +21,8 @@
 // Undelayed messages take this way too. With Khepri, the short-lived queues of a killed node stay
 // bound until that node returns, and would make each publish to their destinations fail.
 //
-// One presence exchange for each destination would not do: the last subscriber to leave could delete
-// it under one that is joining, whose channel the broker would then close.
+// One presence exchange for each destination would not do: the last subscriber to leave could
+// delete it under one that is joining, whose channel the broker would then close.
 package route
 
 // A Route is a way from the delivery exchange to a queue.

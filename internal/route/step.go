@@ -66,8 +66,8 @@ func (q Queue) Arguments() map[string]any {
 	return arguments
 }
 
-// Objects lists queues, exchanges and bindings as the steps that declare them, in the order in which
-// they must be declared.
+// Objects lists queues, exchanges and bindings as the steps that declare them, in the order in
+// which they must be declared.
 type Objects []Step
 
 // Exchanges returns the exchanges among the objects.
