@@ -111,7 +111,7 @@ func (b *broker) connect(t *testing.T) *session.Session {
 }
 
 func (b *broker) serve(conn net.Conn) {
-	defer conn.Close()
+	defer func() { _ = conn.Close() }()
 	send := func(channel uint16, fields ...any) {
 		frame := protocol.Frame{Kind: protocol.FrameMethod, Channel: channel, Payload: protocol.Encode(fields...)}
 		_, _ = conn.Write(frame.AppendTo(nil)) // the next read fails too
