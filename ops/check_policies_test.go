@@ -203,10 +203,10 @@ func TestRemedyForAPolicyOnEntryQueues(t *testing.T) {
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(t, err)
 	for pattern, want := range map[string]string{
-		`\.inbox$`:       `^(?!ladder\.25x1s\.).*(?:\.inbox$)`,
-		`^.*inbox`:       `^(?!ladder\.25x1s\.).*inbox`,
-		`^mail|inbox$`:   `^(?!ladder\.25x1s\.).*(?:^mail|inbox$)`,
-		`(?<=\.)inbox`:   `^(?!ladder\.25x1s\.).*(?:(?<=\.)inbox)`,
+		`\.inbox$`:       `^(?!ladder\.\d+x\d).*(?:\.inbox$)`,
+		`^.*inbox`:       `^(?!ladder\.\d+x\d).*inbox`,
+		`^mail|inbox$`:   `^(?!ladder\.\d+x\d).*(?:^mail|inbox$)`,
+		`(?<=\.)inbox`:   `^(?!ladder\.\d+x\d).*(?:(?<=\.)inbox)`,
 		`\Q.inbox`:       "",
 		`(*UTF8)inbox`:   "",
 		`(?x)inbox # us`: "",
