@@ -42,7 +42,7 @@ func unescape(text string) string {
 func (p parameter) isEmpty() bool { return p.hasValue && p.value == "" }
 
 func (p parameter) isOff() bool {
-	return slices.Contains([]string{"0", "disable", "f", "false", "n", "no", "none", "off", "verify_none"}, strings.ToLower(p.value))
+	return slices.Contains([]string{"0", "disable", "disabled", "f", "false", "n", "no", "none", "off", "verify_none"}, strings.ToLower(p.value))
 }
 
 // isTLSSwitch reports whether p turns TLS on or off.

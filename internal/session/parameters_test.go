@@ -49,7 +49,7 @@ func TestCheckURLRefusesPlainTextThatAsksForTLS(t *testing.T) {
 	}
 	for _, query := range []string{
 		"", "ssl=0", "ssl=False", "ssl=f", "ssl=", "tls=off", "ssl_options=None", "verify=verify_none", "no_verify_ssl=0",
-		"cacertfile=", "ssl_ca_certs=", "name=ssl", "ssl=0&cafile=ca.pem", "ssl_verify=1&ssl_on=0", "sslmode=disable",
+		"cacertfile=", "ssl_ca_certs=", "name=ssl", "ssl=0&cafile=ca.pem", "ssl_verify=1&ssl_on=0", "sslmode=disable", "ssl=disabled",
 	} {
 		assert.NoError(t, CheckURL("amqp"+rest+query, false), query)
 	}
