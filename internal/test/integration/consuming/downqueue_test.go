@@ -51,7 +51,7 @@ func TestFaultLongNodeOfAClassicQueueIsKilled(t *testing.T) {
 	}
 	// startService returns the context of a handler that does not return.
 	startService := func(healthyQueue string) context.Context {
-		connection := &ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.NewTextHandler(&log, nil))}
+		connection := brokertest.Steered(&ladder.Connection{URLs: []string{url}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		healthy, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: connection, Queue: healthyQueue, FailedQueue: "failed"})
 		require.NoError(t, err)
 		parts := []ladder.Part{healthy.With(block)}
