@@ -63,8 +63,22 @@ func (p *part) openMessages(ctx context.Context) {
 		check(errors.Join(must(operator.ReplayParked(ctx, nil, nil)).Errors...))
 		check(operator.Unbind(ctx, p.queue, "unbound-"+p.name))
 	}
+	p.awaitMessages(count)
 	p.consume(ctx, count, long, p.receive, func() {})
 	p.sweep()
+}
+
+// awaitMessages waits until the queue has count messages. A message that fell due while the
+// consumer moves a direct binding would arrive twice.
+func (p *part) awaitMessages(count int) {
+	connection := must(amqp.Dial(os.Getenv("LADDER_AMQP_URL")))
+	defer connection.Close()
+	channel := must(connection.Channel())
+	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+		if must(channel.QueueDeclarePassive(p.queue, true, false, false, false, nil)).Messages >= count {
+			return
+		}
+	}
 }
 
 func (p *part) receive(d *ladder.Delivery) error {
