@@ -15,7 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/ops"
 )
 
-func TestFaultPrintedCommandTakesAPolicyOffTheEntryQueues(t *testing.T) {
+func TestFaultLongPrintedCommandTakesAPolicyOffTheEntryQueues(t *testing.T) {
 	t.Parallel()
 	const queue = "orders.inbox"
 	s := newSite(t, brokertest.Controlled(t), ladder.Config{Name: "orders", Levels: 1})
