@@ -52,8 +52,14 @@ func TestDataOfShortLivedQueuesSharedWithTheLastRelease(t *testing.T) {
 	for _, role := range subscribers {
 		assert.Empty(t, slices.DeleteFunc(r.doubled(role, firstOld), isUndelayed), role)
 		assert.Empty(t, slices.DeleteFunc(r.doubled(role, restartedOld), isUndelayed), role)
-		assert.Empty(t, r.doubled(role, firstNew), role)
-		assert.Empty(t, r.doubled(role, lastNew), role)
+		// A queue of the last release refuses undelayed messages while it is being deleted. The
+		// publisher then repeats those few for all subscribers.
+		const few = 10
+		for _, upgraded := range []replica{firstNew, lastNew} {
+			doubled := r.doubled(role, upgraded)
+			assert.LessOrEqual(t, len(doubled), few, role)
+			assert.Empty(t, slices.DeleteFunc(doubled, isUndelayed), role)
+		}
 	}
 }
 
