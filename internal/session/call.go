@@ -145,6 +145,11 @@ func (s *Session) withChannel(ctx context.Context, f func(*pooledChannel) error)
 // unchanged. Its only result is success or the broker's refusal.
 type Request func(ch *amqp.Channel, noWait bool) error
 
+// Barrier is a Request that changes nothing and needs no permission. If it ends a pipeline, a
+// queue's declaration before it needs no answer, although a refusal still arrives. To answer, the
+// broker would ask the queue for its counts, which hangs while a classic queue's node is down.
+func Barrier(ch *amqp.Channel, _ bool) error { return ch.Qos(0, 0, false) }
+
 // Pipeline sends several requests in one round trip. The broker handles them in order, and stops at
 // the first request that it refuses. Only the error text shows which request failed.
 //
