@@ -66,7 +66,7 @@ func (c *Consumer) setUpRoutes(ctx context.Context, on *session.Session, info de
 			return err
 		}
 	}
-	return c.binder.Start(ctx, on, binder.Consumer{
+	return c.binder.Start(ctx, on, binder.StartOptions{
 		Queue:       info,
 		LadderSetup: c.worker.publisher.builder.ladderSetup,
 		WasReady:    c.subscriber.WasReady(),

@@ -105,7 +105,7 @@ func (*site) Needs() session.Setup { return nil }
 
 func (s *site) forbid(name string) { s.update(func() { s.forbidden = name }) }
 
-func (s *site) start(b *binder.Binder, c binder.Consumer) error {
+func (s *site) start(b *binder.Binder, c binder.StartOptions) error {
 	c.LadderSetup = s
 	defer b.Finish(s.t.Context(), s.on)
 	return b.Start(s.t.Context(), s.on, c)
@@ -114,7 +114,7 @@ func (s *site) start(b *binder.Binder, c binder.Consumer) error {
 // run starts a consumer's binder, which keeps the queue bound until the test ends.
 func (s *site) run(info declare.QueueInfo) *binder.Binder {
 	b := binder.New(s.config)
-	require.NoError(s.t, s.start(b, binder.Consumer{Queue: info}))
+	require.NoError(s.t, s.start(b, binder.StartOptions{Queue: info}))
 	var running sync.WaitGroup
 	running.Go(func() { b.KeepBound(s.t.Context(), s.on) })
 	s.t.Cleanup(running.Wait)
@@ -222,7 +222,7 @@ func TestPassiveConsumerWritesNothing(t *testing.T) {
 		s.update(func() { s.writes = 0 })
 		s.config.Passive = true
 		b := binder.New(s.config)
-		require.NoError(s.t, s.start(b, binder.Consumer{}))
+		require.NoError(s.t, s.start(b, binder.StartOptions{}))
 		assert.True(s.t, s.retriesUseEntry(b))
 		b.BindRetries(s.t.Context(), s.on, true)
 		s.update(func() { assert.Zero(s.t, s.writes) })
@@ -297,8 +297,8 @@ func TestRefusalEndsOnlyTheFirstStart(t *testing.T) {
 	withSite(t, func(s *site) {
 		s.forbid("*.*.a")
 		b := binder.New(s.config)
-		require.ErrorIs(s.t, s.start(b, binder.Consumer{}), session.ErrAccessRefused)
-		require.NoError(s.t, s.start(b, binder.Consumer{WasReady: true}))
+		require.ErrorIs(s.t, s.start(b, binder.StartOptions{}), session.ErrAccessRefused)
+		require.NoError(s.t, s.start(b, binder.StartOptions{WasReady: true}))
 		require.ErrorIs(s.t, b.Err(), session.ErrAccessRefused)
 	})
 }

@@ -12,8 +12,8 @@ import (
 
 // This file binds the queue of a consumer.
 
-// A Consumer describes a consumer that starts on a session.
-type Consumer struct {
+// StartOptions has what a consumer knows when it starts on a session.
+type StartOptions struct {
 	Queue       declare.QueueInfo
 	LadderSetup session.Setup // declares the ladder again if it is missing
 	WasReady    bool          // the consumer has run before
@@ -23,23 +23,23 @@ type Consumer struct {
 // passive consumer, it only looks for the entry queue.
 //
 // Start does not wait if other routes can't be removed yet. Call Finish next, even if Start fails.
-func (b *Binder) Start(ctx context.Context, on *session.Session, c Consumer) error {
+func (b *Binder) Start(ctx context.Context, on *session.Session, options StartOptions) error {
 	if b.config.Passive {
 		return b.useExistingEntry(ctx, on)
 	}
 	b.forgetRefusals()
-	b.update(func(s *state) { s.facts.Kind = KindOf(c.Queue) })
-	if err := b.deferEntry(ctx, on, c.Queue.Temporary); err != nil {
+	b.update(func(s *state) { s.facts.Kind = KindOf(options.Queue) })
+	if err := b.deferEntry(ctx, on, options.Queue.Temporary); err != nil {
 		return err
 	}
 	began := time.Now()
 	err := b.bindWithoutWaiting(ctx, on)
 	if errors.Is(err, session.ErrMissing) {
-		if err = on.SetUpAgain(ctx, c.LadderSetup, began, err); err == nil {
+		if err = on.SetUpAgain(ctx, options.LadderSetup, began, err); err == nil {
 			err = b.bindWithoutWaiting(ctx, on)
 		}
 	}
-	rebindRefused := c.WasReady && session.Refused(err)
+	rebindRefused := options.WasReady && session.Refused(err)
 	if err == nil || rebindRefused || errors.Is(err, ErrOtherRoute) {
 		b.recordResult(err)
 		return nil // better to consume without some bindings than not at all
