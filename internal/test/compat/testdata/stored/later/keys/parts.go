@@ -40,11 +40,13 @@ func (p *part) awaitWaiting(channel *amqp.Channel, count int) {
 // endDelays passes on all waiting messages, as the lowest level does when they are due.
 func (p *part) endDelays(channel *amqp.Channel) {
 	for k := range p.ladder.Config().Levels {
-		takeAll(channel, p.ladder.Level(k), func(raw amqp.Delivery) {
-			message := amqp.Publishing{MessageId: raw.MessageId, Headers: raw.Headers, Body: raw.Body}
-			must(channel.PublishWithDeferredConfirm(p.ladder.DeliveryExchange(), raw.RoutingKey, false, false, message)).Wait()
-		})
+		takeAll(channel, p.ladder.Level(k), func(raw amqp.Delivery) { p.endDelay(channel, raw) })
 	}
+}
+
+func (p *part) endDelay(channel *amqp.Channel, raw amqp.Delivery) {
+	message := amqp.Publishing{MessageId: raw.MessageId, Headers: raw.Headers, Body: raw.Body}
+	must(channel.PublishWithDeferredConfirm(p.ladder.DeliveryExchange(), raw.RoutingKey, false, false, message)).Wait()
 }
 
 func takeAll(channel *amqp.Channel, queue string, f func(amqp.Delivery)) {

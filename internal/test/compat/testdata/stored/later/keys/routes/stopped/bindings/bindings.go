@@ -34,12 +34,15 @@ func (b bindings) leave(ctx context.Context) {
 	b.publish(ctx, long)
 }
 
-// open reports the routes as they were left, and again after this version has bound the queues.
+// open reports the routes as they were left, and again after this version has bound the queues. The
+// stored messages fall due on both routes.
 func (b bindings) open(ctx context.Context) {
-	b.reportRoutes(ctx, "as left")
+	b.awaitWaiting(b.channel, len(routedQueues))
+	var stored []amqp.Delivery
+	takeAll(b.channel, b.ladder.Level(0), func(raw amqp.Delivery) { stored = append(stored, raw) })
+	b.reportRoutes(ctx, "as left", stored)
 	b.bindAsConsumers(ctx)
-	b.publish(ctx, long)
-	b.reportRoutes(ctx, "bound again")
+	b.reportRoutes(ctx, "bound again", stored)
 }
 
 func (b bindings) bindAsConsumers(ctx context.Context) {
@@ -65,10 +68,11 @@ func (b bindings) publish(ctx context.Context, delay time.Duration) {
 }
 
 // reportRoutes reports what the inspection shows of the routes, and which messages they deliver.
-func (b bindings) reportRoutes(ctx context.Context, stage string) {
+func (b bindings) reportRoutes(ctx context.Context, stage string, stored []amqp.Delivery) {
 	b.publish(ctx, 0)
-	b.awaitWaiting(b.channel, len(routedQueues))
-	b.endDelays(b.channel)
+	for _, raw := range stored {
+		b.endDelay(b.channel, raw)
+	}
 	for _, d := range must(b.operator().Inspect(ctx)).Destinations {
 		if _, isOurs := routedQueues[d.Destination]; isOurs {
 			b.report("%s, %s leads to %s, isolated: %t", stage, d.Destination, d.Target, d.Isolated)
