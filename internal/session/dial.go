@@ -44,6 +44,9 @@ type Config struct {
 	WriteTimeout time.Duration
 	// SetupTimeout limits how long opening a channel or running a [Setup] may take.
 	SetupTimeout time.Duration
+	// ResetsSocket makes the kernel discard its unsent bytes when the session ends without
+	// [Session.Close], also if the process dies. Otherwise it could send them minutes later.
+	ResetsSocket bool
 	// AfterSetUp is called whenever a Setup has succeeded and left nothing out. It must not block.
 	AfterSetUp func(*Session, Setup)
 	// Declared is the result of [Session.Declared]. Several sessions can share the set.
@@ -223,6 +226,7 @@ func dialURL(ctx context.Context, config Config, url string) (*Session, error) {
 			// The TLS and AMQP handshakes must stop when ctx ends, and amqp091-go takes no context.
 			stopWatching = context.AfterFunc(ctx, func() { _ = conn.Close() })
 			socket = newTransport(conn, config.WriteTimeout)
+			socket.resetAtClose(config.ResetsSocket)
 			if secure == nil {
 				frames = newHeaderFilter(socket)
 				return frames, nil

@@ -169,6 +169,7 @@ func (s *Session) Err() error {
 // the first reason.
 func (s *Session) Drop(reason error) {
 	s.dropOnce.Do(func() { s.dropReason = reason })
+	s.socket.resetAtClose(s.config.ResetsSocket)
 	// Do not call s.conn.Close, which would wait for a write that is stuck in the socket.
 	_ = s.socket.Close()
 }
@@ -193,6 +194,7 @@ func (s *Session) Close(ctx context.Context) error {
 	// amqp091-go could take the answer to a renewal for the answer to Close, and close too early.
 	s.stopRenewing()
 	s.renewing.Wait()
+	s.socket.resetAtClose(false) // a proxy would log a reset as an error
 	err := s.conn.Close()
 	<-s.done
 	if err != nil {

@@ -92,6 +92,17 @@ func (t *transport) Close() error {
 	return nil
 }
 
+// resetAtClose chooses whether closing the socket resets the TCP connection.
+func (t *transport) resetAtClose(reset bool) {
+	seconds := -1 // the default: the kernel goes on sending in the background
+	if reset {
+		seconds = 0
+	}
+	if tcp, ok := t.Conn.(interface{ SetLinger(seconds int) error }); ok {
+		_ = tcp.SetLinger(seconds) // it fails only if the socket is closed
+	}
+}
+
 type throttle struct {
 	allowance int // how many more bytes may be read at full speed
 	lifted    chan struct{}

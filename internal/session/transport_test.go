@@ -83,6 +83,25 @@ func TestStalledPeerIsGivenUp(t *testing.T) {
 	require.NoError(t, err, "the socket is closed")
 }
 
+func TestResetDiscardsWhatTheKernelHasNotSent(t *testing.T) {
+	t.Parallel()
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer func() { assert.NoError(t, listener.Close()) }()
+	for _, reset := range []bool{false, true} {
+		near, err := new(net.Dialer).DialContext(t.Context(), "tcp", listener.Addr().String())
+		require.NoError(t, err)
+		far, err := listener.Accept()
+		require.NoError(t, err)
+		c := newTransport(near, 200*time.Millisecond)
+		c.resetAtClose(reset)
+		require.ErrorIs(t, fill(c), os.ErrDeadlineExceeded)
+		_, err = io.Copy(io.Discard, far)
+		assert.Equal(t, reset, err != nil, "without a reset, all bytes arrive: %v", err)
+		require.NoError(t, far.Close())
+	}
+}
+
 func TestCloseEndsAWriteThatWaits(t *testing.T) {
 	t.Parallel()
 	c, _ := piped(t, time.Hour)
