@@ -88,6 +88,9 @@ func (c *Client) connectionFor(s *session.Session) *connection {
 		return c.current
 	}
 	fresh := newConnection(s, c.config)
+	if c.current != nil && c.current.mayLeaveAlarm() {
+		fresh.alarm = newAlarmCheck()
+	}
 	// s may be an old session that has ended. Keep c.current if its session is newer.
 	if c.current == nil || c.current.session.Generation < s.Generation {
 		c.current = fresh

@@ -27,6 +27,7 @@ type connection struct {
 	largeBytes     atomic.Int64 // the total size of the large bodies in flight; see largeBody
 	windowBytes    atomic.Int64 // the same for all bodies
 	maxChannels    int
+	alarm          *alarmCheck // nil unless the previous connection has ended in an alarm
 
 	mu               sync.Mutex // guards the fields below
 	channels         map[channelKey]*publishChannel
@@ -85,6 +86,7 @@ func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err 
 	if m.Exchange, m.Key, err = m.Path.Route(); err != nil {
 		return false, err
 	}
+	c.startAlarmCheck(m.Exchange, m.Key)
 	// Don't wait yet, so that the messages of a batch share a round trip, and channels open meanwhile.
 	binding := c.session.BindRoute(m.Setup, m.Key) //nolint:contextcheck // other messages share the work
 	pc := c.channelFor(m)
@@ -229,6 +231,9 @@ func (c *connection) blockedErr() error {
 // ctx ends first or the Setup fails. Do not write m in that case: the exchange may still lack its
 // bindings, so m could end up in the parking queue for unroutable messages.
 func (c *connection) awaitWritable(ctx context.Context, m *Message) bool {
+	if c.alarm != nil && !awaitClosed(c.alarm.done, ctx.Done()) {
+		return false
+	}
 	for {
 		if c.session.SetUp(ctx, m.Setup) != nil {
 			return false

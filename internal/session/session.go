@@ -55,8 +55,9 @@ type Session struct {
 	renewing     sync.WaitGroup // the goroutine of renewTokens
 	stopRenewing context.CancelFunc
 
-	done chan struct{}
-	err  error // set before done is closed
+	done         chan struct{}
+	err          error // set before done is closed
+	endedBlocked bool  // set before done is closed
 
 	blockedMu     sync.Mutex    // guards blocked and blockedReason
 	blocked       chan struct{} // non-nil while the broker blocks the connection; closed when it unblocks
@@ -124,6 +125,7 @@ func (s *Session) end(reason error, events Events) {
 	s.err = s.dropReason
 	s.config.Quota.lowerIfExceeded(s.err)
 	if until, _ := s.Blocked(); until != nil {
+		s.endedBlocked = true
 		events.notifyBlocking(s.Generation, amqp.Blocking{})
 	}
 	s.setBlocked(amqp.Blocking{})
@@ -151,6 +153,9 @@ func (s *Session) Blocked() (until <-chan struct{}, reason string) {
 	defer s.blockedMu.Unlock()
 	return s.blocked, s.blockedReason
 }
+
+// EndedBlocked reports whether the session has ended during an alarm.
+func (s *Session) EndedBlocked() bool { return isClosed(s.done) && s.endedBlocked }
 
 // Done returns a channel that is closed when the session has ended.
 func (s *Session) Done() <-chan struct{} { return s.done }

@@ -1,0 +1,54 @@
+package confirm
+
+import (
+	"context"
+	"sync"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// RabbitMQ reports an alarm only after a publish. On a new connection, all waiting messages would
+// thus be written before the report arrives. The broker would read them after the alarm, and only
+// then start their delays. If the previous connection has ended in an alarm, the first publish is
+// therefore an empty message in a transaction, which is rolled back.
+
+// An alarmCheck finds out when an earlier connection's alarm has ended.
+type alarmCheck struct {
+	start sync.Once
+	done  chan struct{} // closed when the broker has read the publish, or the session has ended
+}
+
+func newAlarmCheck() *alarmCheck { return &alarmCheck{done: make(chan struct{})} }
+
+// mayLeaveAlarm reports whether the next connection can begin in an alarm that this one knows of.
+func (c *connection) mayLeaveAlarm() bool {
+	isUnchecked := c.alarm != nil && !isClosed(c.alarm.done)
+	return isUnchecked || c.session.EndedBlocked()
+}
+
+// startAlarmCheck starts the connection's alarmCheck, if it has one. Pass a message's route, for
+// which the user should have permission.
+//
+//nolint:contextcheck,nolintlint // the check is shared, so it ends only with the session
+func (c *connection) startAlarmCheck(exchange, key string) {
+	if c.alarm == nil {
+		return
+	}
+	check := func(ch *amqp.Channel) error { return publishAndRollBack(ch, exchange, key) }
+	c.alarm.start.Do(func() {
+		go func() {
+			defer close(c.alarm.done)
+			_ = c.session.DoBestEffort(context.Background(), check) // a refusal also shows that the broker reads
+		}()
+	})
+}
+
+func publishAndRollBack(ch *amqp.Channel, exchange, key string) error {
+	if err := ch.Tx(); err != nil {
+		return err
+	}
+	if err := ch.Publish(exchange, key, false, false, amqp.Publishing{}); err != nil {
+		return err
+	}
+	return ch.TxRollback()
+}
