@@ -42,7 +42,7 @@ func newConnection(s *session.Session, config Config) *connection {
 	go func() {
 		select {
 		case <-lowered:
-			c.drainAndDrop()
+			c.drainAndDrop(stallTimeout, errTooManyChannels) // the next session obeys the new limit
 		case <-s.Done():
 		}
 	}()
@@ -51,18 +51,22 @@ func newConnection(s *session.Session, config Config) *connection {
 
 var errTooManyChannels = errors.New("the broker allows fewer channels, connecting again")
 
-// drainAndDrop waits up to stallTimeout for all outstanding confirms, and then drops the session.
-// Call drainAndDrop when the channel limit is lowered: the next session will obey the new limit.
-func (c *connection) drainAndDrop() {
+// drainAndDrop lets the messages in flight get their confirms, so that they need not be sent again.
+// It drops the session afterwards, or when the limit has passed.
+func (c *connection) drainAndDrop(limit time.Duration, reason error) {
 	c.mu.Lock()
 	channels := slices.Collect(maps.Values(c.channels))
 	c.mu.Unlock()
 	timeout := make(chan struct{})
-	defer time.AfterFunc(stallTimeout, func() { close(timeout) }).Stop()
+	defer time.AfterFunc(limit, func() { close(timeout) }).Stop()
+	var inFlight []*attempt
 	for _, pc := range channels {
-		pc.window.drain(timeout)
+		inFlight = append(inFlight, pc.window.drain()...)
 	}
-	c.session.Drop(errTooManyChannels)
+	for _, a := range inFlight {
+		awaitClosed(a.done, timeout)
+	}
+	c.session.Drop(reason)
 }
 
 var errMaybeReturned = fmt.Errorf("%w: the broker has returned this message, or another with the same MessageId", ErrOutcomeUnknown)
