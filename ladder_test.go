@@ -114,7 +114,6 @@ func TestNewRefuses(t *testing.T) {
 		{"name with a zero byte", ladder.Config{Name: "\x00"}, "Name", `"\x00"`, "control characters"},
 		{"queue type", ladder.Config{QueueType: "stream"}, "QueueType", `"stream"`, `"quorum" or "classic"`},
 		{"queue type in capitals", ladder.Config{QueueType: "Quorum"}, "QueueType", `"Quorum"`, `"quorum" or "classic"`},
-		{"negative holding delay", ladder.Config{MaxHoldingDelay: -time.Second}, "MaxHoldingDelay", "-1s", "not be negative"},
 		{"negative slack", ladder.Config{Slack: -0.01}, "Slack", "-0.01", "0 to 1"},
 		{"slack in percent", ladder.Config{Slack: 5}, "Slack", "5", "0 to 1"},
 		{"slack just above the delay", ladder.Config{Slack: math.Nextafter(1, 2)}, "Slack", "1.0000000000000002", "0 to 1"},

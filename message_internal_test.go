@@ -29,7 +29,7 @@ func provenPacker(t *testing.T, config Config) *builder {
 	config.MaxHoldingDelay = cmp.Or(config.MaxHoldingDelay, math.MaxInt64)
 	l, err := New(config)
 	require.NoError(t, err)
-	p := &holding.Prober{Decision: holding.NewDecision(l.String(), slog.New(slog.DiscardHandler))}
+	p := &holding.Prober{Decision: holding.NewDecision(l.String(), false, slog.New(slog.DiscardHandler))}
 	p.RecordProbe(1, nil)
 	return &builder{ladder: l, maxBytes: defaultMaxMessageBytes, prober: p}
 }
@@ -79,7 +79,8 @@ func TestMaxHoldingDelayDividesDelays(t *testing.T) {
 			time.Sleep(time.Second) // the wait for a connection must not change the choice
 			for kind, out := range messages {
 				write(t, out, 1)
-				assert.Equal(t, held, out.isHeld(), "%s of %v", kind, delay)
+				isNew := kind != "retry"
+				assert.Equal(t, held && isNew, out.isHeld(), "%s of %v", kind, delay)
 			}
 		}
 	})

@@ -47,7 +47,7 @@ func (u *unitWarning) check(subject slog.Attr, delay namedDuration) {
 
 // checkRounding logs a delay of at most half a unit.
 func (u *unitWarning) checkRounding(subject slog.Attr, delay namedDuration) {
-	if u.ladder.config.MaxHoldingDelay > 0 || u.loggedRounded.Load() { // holding queues do not round
+	if u.loggedRounded.Load() {
 		return
 	}
 	unit := u.ladder.config.Unit
@@ -62,7 +62,9 @@ func (u *unitWarning) checkDelay(m *Message) {
 	subject := slog.String("destination", m.Destination)
 	delay := namedDuration{"delay", m.Delay}
 	u.check(subject, delay)
-	u.checkRounding(subject, delay)
+	if u.ladder.config.MaxHoldingDelay <= 0 { // a user who asks for holding queues gets their warning
+		u.checkRounding(subject, delay)
+	}
 }
 
 // checkResult checks the duration in a handler's error.

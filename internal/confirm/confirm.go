@@ -144,6 +144,9 @@ type Peer struct {
 	// Generation numbers the successive connections of a Client, from 1. It is 0 for any other
 	// connection, such as a temporary one that retries a refused publish.
 	Generation uint64
+	// HasLargeBodies is true if this message or one in flight is so large that it could need many
+	// seconds on a slow line.
+	HasLargeBodies bool
 }
 
 // A Sender sends messages until they are confirmed. Client is the real implementation, and package

@@ -79,10 +79,11 @@ func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err 
 		}
 	}
 	peer := Peer{
-		User:       c.session.User,
-		Version:    c.session.Version(),
-		FrameSize:  c.session.FrameSize(),
-		Generation: c.session.Generation,
+		User:           c.session.User,
+		Version:        c.session.Version(),
+		FrameSize:      c.session.FrameSize(),
+		Generation:     c.session.Generation,
+		HasLargeBodies: len(m.Publishing.Body) >= largeBody || c.largeBytes.Load() > 0,
 	}
 	if err := cmp.Or(m.Path.Fit(peer), c.limits.checkSize(m)); err != nil {
 		return false, err

@@ -16,7 +16,7 @@ import (
 // proven returns a decision whose first connection had a good echo, and its log.
 func proven() (*Decision, *strings.Builder) {
 	log := new(strings.Builder)
-	d := NewDecision("ladder.25x1s", slog.New(slog.NewTextHandler(log, nil)))
+	d := NewDecision("ladder.25x1s", false, slog.New(slog.NewTextHandler(log, nil)))
 	d.RecordProbe(1, nil)
 	return d, log
 }
@@ -75,7 +75,7 @@ func TestProberLogsEachChangeOnce(t *testing.T) {
 func TestAnOldBrokerIsReportedOnce(t *testing.T) {
 	t.Parallel()
 	var log strings.Builder
-	d := NewDecision("ladder.25x1s", slog.New(slog.NewTextHandler(&log, nil)))
+	d := NewDecision("ladder.25x1s", false, slog.New(slog.NewTextHandler(&log, nil)))
 	d.RecordProbe(1, errOldBroker)
 	d.RecordProbe(2, errOldBroker)
 	assert.Equal(t, 1, strings.Count(log.String(), "older than RabbitMQ 4.4"))

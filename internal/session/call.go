@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"time"
 	"unicode"
@@ -177,6 +178,29 @@ func (s *Session) pipeline(ctx context.Context, requests []Request) error {
 		s.putIdleChannel(ch)
 		return nil
 	})
+}
+
+// WithOwnConnection calls f with a temporary connection to the same node. Nothing that happens
+// there is logged, or affects s. The purpose is added to the connection's name. If ctx ends, the
+// connection is dropped, and the error wraps that of ctx.
+func (s *Session) WithOwnConnection(ctx context.Context, purpose string, f func(*Session) error) error {
+	config := s.config
+	config.URLs = []string{s.url}
+	config.Name += " " + purpose
+	config.Quota = nil
+	config.Unresponsive = nil
+	own, err := connect(ctx, config, "", 0, slog.New(slog.DiscardHandler), Events{})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = own.Close(ctx) }()
+	stop := context.AfterFunc(ctx, func() { own.Drop(errClosedLocally) })
+	defer stop()
+	err = f(own)
+	if err != nil && ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return err
 }
 
 // ErrRefusalLost means that the broker has closed the connection with an internal error. The broker

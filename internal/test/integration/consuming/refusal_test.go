@@ -53,8 +53,6 @@ func TestFullFailedQueue(t *testing.T) {
 	_, err := ch.QueueDeclare("work.failed", true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-max-length": int64(room), "x-overflow": "reject-publish"})
 	require.NoError(t, err)
 	config := ladder.ConsumerConfig{Connection: fixture.ConnectionTo(url), Queue: "work", Destinations: []string{"work"}, Concurrency: 1}
-	started := fixture.RouteRetries(t, l, config)
-	defer started()
 	c, err := ladder.NewConsumer(l, config)
 	require.NoError(t, err)
 	var seen tallied

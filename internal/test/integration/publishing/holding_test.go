@@ -16,6 +16,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
+	"github.com/rabbitladder/ladder/internal/version"
 )
 
 // A holdingSetting is a ladder that may use holding queues, with a queue for the destination work.
@@ -37,11 +38,12 @@ func newHoldingSetting(t *testing.T, url string, config ladder.Config) holdingSe
 // brisk configures a ladder whose levels deliver during a test.
 var brisk = fixture.WithHolding(ladder.Config{Levels: 3, Unit: time.Second})
 
-func TestNothingIsHeldUnlessAProgramAsks(t *testing.T) {
+func TestNothingIsHeldIfAProgramForbidsIt(t *testing.T) {
 	t.Parallel()
 	const limit = 5 * time.Minute
 	config, url, w := fixture.Slow(), brokertest.VHost(t), new(fixture.WatchedConnection)
 	brokertest.UseHolding(t, url)
+	config.MaxHoldingDelay = -1
 	plain, err := ladder.New(config)
 	require.NoError(t, err)
 	shared, arrived := w.Config(url, false), make(chan time.Duration, 1)
@@ -100,23 +102,82 @@ func TestHeldMessagesAreNotRounded(t *testing.T) {
 	fixture.WaitForCount(t, s.url, s.ladder.ParkingQueue(), 1)
 }
 
-func TestHeldRetriesAreNotRounded(t *testing.T) {
+// An operator must be able to stop or erase a retry.
+func TestRetriesAreNotHeld(t *testing.T) {
 	t.Parallel()
-	const delay = 1500 * time.Millisecond
 	s := newHoldingSetting(t, brokertest.VHost(t), fixture.Slow())
 	connection := fixture.Patient(s.url)
 	p := fixture.HoldingPublisher(t, s.ladder, ladder.PublisherConfig{Connection: connection})
-	attempts := make(chan time.Time, 3)
-	fixture.Start(t, s.ladder, ladder.ConsumerConfig{
-		Connection: connection, Queue: "mailer", Destinations: []string{"mail"}, Retry: ladder.FixedSteps{delay, delay},
-	}, func(context.Context, *ladder.Delivery) error {
-		attempts <- time.Now()
-		return fixture.ErrTest
-	})
-	require.NoError(t, p.Publish(fixture.Unhurried(t), "mail", amqp.Publishing{}))
-	first, second, third := fixture.Receive(t, attempts), fixture.Receive(t, attempts), fixture.Receive(t, attempts)
-	assert.GreaterOrEqual(t, min(second.Sub(first), third.Sub(second)), delay, brokertest.LostOrEarly)
-	fixture.WaitForCount(t, s.url, "mailer.failed", 1)
+	config := ladder.ConsumerConfig{Connection: connection, Queue: "mailer", Destinations: []string{"mail"}, Retry: ladder.FixedSteps{time.Second}}
+	fixture.Start(t, s.ladder, config, func(context.Context, *ladder.Delivery) error { return fixture.ErrTest })
+	require.NoError(t, p.PublishDelayed(fixture.Unhurried(t), "mail", time.Second, amqp.Publishing{}))
+	fixture.WaitForCount(t, s.url, s.ladder.Level(0), 1)
+}
+
+// The simulation and the stand-in imitate this behaviour of RabbitMQ 4.4.
+func TestHeldMessageThatExpiresLateDelaysThoseBehindIt(t *testing.T) {
+	t.Parallel()
+	s := newHoldingSetting(t, brokertest.VHost(t), fixture.Slow())
+	p := fixture.HoldingPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.Patient(s.url)})
+	require.NoError(t, p.PublishDelayed(fixture.Unhurried(t), "work", time.Second, amqp.Publishing{}))
+	s.got.WaitFor(t, 1) // a stand-in now has the queue
+
+	ch, sent := fixture.OpenChannel(t, s.url), time.Now()
+	hold := func(id string, deliveryTime time.Duration, expiration string) {
+		headers := amqp.Table{"x-opt-delivery-time": sent.Add(deliveryTime).UnixMilli()}
+		msg := amqp.Publishing{MessageId: id, Headers: headers, Expiration: expiration}
+		require.NoError(t, ch.Publish(s.ladder.HoldingQueue("work"), "0.0.0.1.work", false, false, msg))
+	}
+	hold("behind", 2500*time.Millisecond, "0")
+	hold("stalled", 2*time.Second, "3500")
+	hold("overdue", -time.Second, "3000")
+	var order []string
+	for _, a := range s.got.WaitFor(t, 4)[1:] {
+		order = append(order, a.MessageId)
+	}
+	assert.Equal(t, []string{"overdue", "stalled", "behind"}, order)
+}
+
+// A part of the queues would be useless, and would leave no room for the user's next queue.
+func TestNothingIsHeldOrDeclaredWithoutRoomForAllQueues(t *testing.T) {
+	t.Parallel()
+	broker, l := brokertest.For(t).Broker, fixture.MustLadder(t, brisk)
+	url, ctx := broker.VHost(t), fixture.Unhurried(t)
+	uri, err := amqp.ParseURI(url)
+	require.NoError(t, err)
+	brokertest.UseHolding(t, url)
+	room := len(l.Topology().Queues) + len(l.Holding().Queues) + 1 // the last one is temporary
+	require.NoError(t, broker.LimitQueues(ctx, uri.Vhost, room-1))
+	p := fixture.Connecting(t, l, ladder.PublisherConfig{Connection: fixture.Patient(url)})
+	require.ErrorContains(t, fixture.Internals.AwaitHolding(ctx, p), "queue limit")
+	require.EventuallyWithT(t, func(collect *assert.CollectT) {
+		queues, err := broker.Queues(ctx, uri.Vhost)
+		require.NoError(collect, err)
+		assert.Len(collect, queues, len(l.Topology().Queues))
+	}, testwait.Limit, 50*time.Millisecond)
+
+	require.NoError(t, broker.LimitQueues(ctx, uri.Vhost, room))
+	fixture.HoldingPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(url)})
+}
+
+// The broker closes a connection that declares a classic queue, as a probe does.
+func TestFaultLongBanOnClassicQueuesDisturbsNoPublisher(t *testing.T) {
+	t.Parallel()
+	if version.Before(brokertest.For(t).Broker.Version(), 4, 3, 0) {
+		t.Skip("this version of RabbitMQ may be unable to forbid classic queues")
+	}
+	broker, w := brokertest.Private(t), new(fixture.WatchedConnection)
+	require.NoError(t, broker.Eval(testwait.Context(t), "application:set_env(rabbit, classic_queues_enabled, false)."))
+	l, err := ladder.New(ladder.Config{Levels: 8})
+	require.NoError(t, err)
+	url := broker.VHost(t)
+	brokertest.UseHolding(t, url)
+	p := fixture.Connecting(t, l, w.Config(url, false))
+	require.ErrorContains(t, fixture.Internals.AwaitHolding(fixture.Unhurried(t), p), "INTERNAL_ERROR")
+	assert.False(t, w.Publish(t, p, time.Minute).Held)
+	assert.NotContains(t, w.Log.String(), "WARN")
+	_, names := w.Seen()
+	assert.Equal(t, []string{"up"}, names)
 }
 
 func TestUnfitPublisherUsesTheLevels(t *testing.T) {
@@ -276,14 +337,19 @@ func TestFaultLongAlarmLeavesNoHeldMessageOnItsWay(t *testing.T) {
 	end := fixture.MemoryAlarm(t, broker)
 	published := make(chan error, 1)
 	go func() {
-		published <- p.PublishDelayed(fixture.Unhurried(t), "work", 12*time.Second, amqp.Publishing{Body: fixture.Body(1)})
+		published <- p.PublishDelayed(fixture.Unhurried(t), "work", 40*time.Second, amqp.Publishing{Body: fixture.Body(1)})
 	}()
 	require.Eventually(t, func() bool {
 		return strings.Contains(w.Log.String(), "has confirmed nothing")
 	}, testwait.Limit, 20*time.Millisecond)
+	const rest = 15 * time.Second // a message that was written meanwhile would be this late
+	time.Sleep(rest)
+	require.ErrorIs(t, p.Healthy(), ladder.ErrBlocked)
 	end()
 	require.NoError(t, fixture.Receive(t, published))
-	fixture.RequireOnTime(t, s.got.WaitFor(t, 1))
+	got := s.got.WaitFor(t, 1)
+	fixture.RequireOnTime(t, got)
+	assert.Less(t, got[0].At.Sub(got[0].NotBefore), rest/2)
 }
 
 func TestFaultSilentHoldingQueueIsAvoided(t *testing.T) {

@@ -1,0 +1,90 @@
+package holding
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/table"
+	"github.com/rabbitladder/ladder/internal/wire"
+)
+
+// Objects are the parts of a ladder that a Prober uses.
+type Objects struct {
+	Name     string        // the ladder's name, such as "ladder.25x1s"
+	Setup    session.Setup // declares the ladder
+	Passive  bool          // the Prober must not declare the ladder's objects
+	Quiet    bool          // the user has not asked for holding queues, and gets no warning
+	Delivery string        // the delivery exchange
+	Queues   int           // the number of queues that DeclareEcho and DeclareHolding declare
+
+	// The test messages wait in EchoQueue and return through EchoExchange. If their sender is gone,
+	// they end up in the queue LostEchoes.
+	EchoQueue, EchoExchange, LostEchoes string
+	// DeclareEcho returns the steps that declare the three objects above. DeclareHolding returns
+	// the steps that declare the holding queues.
+	DeclareEcho, DeclareHolding func(*amqp.Channel) []declare.Step
+}
+
+// probe returns nil if the holding queues work. It declares them only after a successful echo,
+// which shows that the cluster obeys the delivery time header. The caller must close s afterwards,
+// which deletes the temporary queues.
+func (l *Objects) probe(ctx context.Context, s *session.Session, mustDeclare bool) error {
+	// Check that the ladder still exists. If it was deleted except for its holding queues, those
+	// would accept messages that cannot be delivered.
+	if err := s.PipelineBestEffort(ctx, declare.ExchangeExistsRequest(l.Delivery)); err != nil {
+		return err
+	}
+	if !mustDeclare {
+		return s.DoBestEffort(ctx, func(ch *amqp.Channel) error { return l.sendEcho(ctx, ch) })
+	}
+	err := s.PipelineBestEffort(ctx, declare.QueueExistsRequest(l.EchoQueue))
+	if errors.Is(session.Explain(err), session.ErrMissing) {
+		err = s.DoBestEffort(ctx, func(ch *amqp.Channel) error { return l.checkRoom(ctx, ch) })
+	}
+	if err != nil {
+		return err
+	}
+	return s.DoBestEffort(ctx, func(ch *amqp.Channel) error {
+		if err := declare.RunToEnd(ctx, l.DeclareEcho(ch)); err != nil {
+			return err
+		}
+		if err := l.sendEcho(ctx, ch); err != nil {
+			return err
+		}
+		return declare.RunToEnd(ctx, l.DeclareHolding(ch))
+	})
+}
+
+// checkRoom returns an error unless the broker allows all the queues, and the temporary one of an
+// echo. A part of the queues would be useless, and would use up a limit that the user's queues need.
+// AMQP can't read the limit, so checkRoom declares as many temporary queues, and deletes them.
+func (l *Objects) checkRoom(ctx context.Context, ch *amqp.Channel) error {
+	var declarations, deletions []declare.Step
+	for range l.Queues + 1 {
+		queue := l.temporaryQueue(rand.Text())
+		declarations = append(declarations, declareTemporary(ch, queue))
+		deletions = append(deletions, declare.NewStep("delete queue "+queue, func() error {
+			_, err := ch.QueueDelete(queue, false, false, false)
+			return err
+		}))
+	}
+	return declare.RunToEnd(ctx, append(declarations, deletions...))
+}
+
+func (l *Objects) temporaryQueue(key string) string {
+	return wire.Truncate(l.EchoExchange+"-"+key, table.MaxShortString)
+}
+
+func declareTemporary(ch *amqp.Channel, queue string) declare.Step {
+	return declare.NewStep("declare queue "+queue, func() error {
+		arguments := amqp.Table{"x-queue-type": "classic", "x-expires": time.Minute.Milliseconds()}
+		_, err := ch.QueueDeclare(queue, false, true, true, false, arguments)
+		return err
+	})
+}
