@@ -40,6 +40,7 @@ const (
 	classQueue      Method = 50 << 16
 	classBasic      Method = 60 << 16
 	classConfirm    Method = 85 << 16
+	classTx         Method = 90 << 16
 
 	ConnectionStart     = classConnection | 10
 	ConnectionStartOK   = classConnection | 11
@@ -72,6 +73,8 @@ const (
 	QueueDeclareOK = classQueue | 11
 	QueueBind      = classQueue | 20
 	QueueBindOK    = classQueue | 21
+	QueueDelete    = classQueue | 40
+	QueueDeleteOK  = classQueue | 41
 	QueueUnbind    = classQueue | 50
 	QueueUnbindOK  = classQueue | 51
 
@@ -92,6 +95,11 @@ const (
 
 	ConfirmSelect   = classConfirm | 10
 	ConfirmSelectOK = classConfirm | 11
+
+	TxSelect     = classTx | 10
+	TxSelectOK   = classTx | 11
+	TxRollback   = classTx | 30
+	TxRollbackOK = classTx | 31
 )
 
 func (m Method) String() string { return fmt.Sprintf("%d.%d", uint16(m>>16), uint16(m)) }

@@ -16,7 +16,7 @@ import (
 // Where RabbitMQ promises nothing, the fake does the worst: it drops unconfirmed messages with their
 // channel, and the transient messages of classic queues at a restart.
 //
-// The fake has no holding queues, elections, priorities or heartbeats, and its streams can't be read.
+// The fake has no elections, priorities or heartbeats, and its streams can't be read.
 // It does not compare the arguments of a declaration, or route by BCC. Its x-death has only the
 // latest entry. It deletes no message at a delivery limit, where the checker reports a loss
 // instead. Unlike a quorum queue, it never delivers after a cancel. It has none of RabbitMQ's bugs,
@@ -28,6 +28,8 @@ var assumptions = []struct{ behaviour, test string }{
 	{"a forbidden binding closes the channel with ACCESS_REFUSED", "TestDeclareWithoutPermissionToBind"},
 	{"a login whose permissions have ended stays open, and is refused", "TestPublisherLogsInAgainWhenItsPermissionsEnd"},
 	{"an alarm blocks a connection after a publish, and says so", "TestFaultMemoryAlarm"},
+	{"so does a publish in a transaction, whose rollback then waits", "TestFaultLongAlarmLeavesNoHeldMessageOnItsWay"},
+	{"a ban on classic queues closes the connection that declares one", "TestFaultLongBanOnClassicQueuesDisturbsNoPublisher"},
 	{"deleting an exchange if unused fails only if it has a binding", "TestBrokerRefusesMissingObjectsAndExchangesInUse"},
 	{"the refusal of x-stream-offset names the queue's type", "TestBrokerNamesTheQueueTypeWhenItRefusesAnOffset"},
 	{"a node without its peers answers reads, but no writes", "TestFaultLongNodeLosesItsPeers"},
@@ -36,6 +38,7 @@ var assumptions = []struct{ behaviour, test string }{
 
 	{"topic exchanges route by pattern, also to other exchanges", "TestConformance"},
 	{"a queue dead-letters a message with its key after x-message-ttl", "TestConformance"},
+	{"a held message waits for its time, then in line for its expiry", "TestHeldMessageThatExpiresLateDelaysThoseBehindIt"},
 	{"x-death says when a message left a queue", "TestLateMessageIsLogged"},
 	{"a message that matches no binding goes to the alternate exchange", "TestReplayParked"},
 	{"the messages of one channel are stored in their order", "TestBatchKeepsItsOrder"},

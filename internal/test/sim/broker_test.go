@@ -20,8 +20,9 @@ import (
 const (
 	defaultExchange = ""
 
-	oldVersion = "3.10.8"
-	newVersion = "4.3.6"
+	oldVersion     = "3.10.8"
+	newVersion     = "4.3.6"
+	holdingVersion = "4.4.2"
 
 	stream ladder.QueueType = "stream" // only the journal is one, and the checker ignores its notes
 )
@@ -40,6 +41,8 @@ type broker struct {
 	initialCount int           // the delivery count of a publisher's message in the work queue
 	cutNode      string        // a node that has lost its peers
 	refusedKey   string        // a binding key that a topic permission forbids
+	bansClassic  bool          // declaring a classic queue closes the connection
+	clockAhead   time.Duration // how far the publishers' clocks are ahead of the broker's
 
 	connections  []*connection
 	exchanges    map[string]*exchange
@@ -107,6 +110,7 @@ type queue struct {
 	ready     []*queued // by position
 	unacked   int
 	consumers []*channel
+	holding   holdingLines
 
 	confirmGap time.Duration // if set, the time from one confirm to the next
 	confirming period
@@ -249,7 +253,7 @@ func (b *broker) store(p publish) (outcome string) {
 		return "stored, and waits for its confirm"
 	}
 	p.answer(protocol.BasicAck)
-	if targets[0].kind != stream {
+	if targets[0].kind != stream && !p.isEcho() {
 		b.checker.confirmed(p.message)
 	}
 	return "confirmed"
@@ -298,11 +302,19 @@ func (b *broker) enqueue(q *queue, m message) {
 		added.deliveryCount = b.initialCount
 		added.redelivered = b.initialCount > 0
 	}
-	q.ready = append(q.ready, added)
 	b.history.addf("%s enters %s", m.body, q.name)
-	if q.kind != stream {
+	if q.kind != stream && !m.isEcho() {
 		b.checker.enqueued(added)
 	}
+	switch {
+	case m.header.expiration != "":
+		b.hold(added)
+		return
+	case m.isEcho():
+		q.returnEcho(m)
+		return
+	}
+	q.ready = append(q.ready, added)
 	if ttl, ok := q.ttl(); ok {
 		b.after(ttl, func() { b.expire(q) })
 	}
@@ -319,11 +331,16 @@ func (b *broker) expire(q *queue) {
 	for len(q.ready) > 0 && time.Since(q.ready[0].arrived) >= ttl {
 		m := q.ready[0].message
 		q.ready = q.ready[1:]
-		m.lastDeath = death{queue: q.name, at: time.Now()}
-		m.exchange, _ = q.arguments["x-dead-letter-exchange"].(string)
-		for _, target := range b.route(m.exchange, m.key) {
-			b.enqueue(target, m)
-		}
+		b.deadLetter(q, m)
+	}
+}
+
+func (b *broker) deadLetter(q *queue, m message) {
+	m.lastDeath = death{queue: q.name, at: time.Now()}
+	m.exchange, _ = q.arguments["x-dead-letter-exchange"].(string)
+	m.header.removeExpiration()
+	for _, target := range b.route(m.exchange, m.key) {
+		b.enqueue(target, m)
 	}
 }
 
@@ -408,6 +425,7 @@ func (b *broker) restart(downtime time.Duration) {
 func (b *broker) backlog() int {
 	n := len(b.unstored)
 	for _, q := range b.queues {
+		n += q.holding.count
 		if _, expires := q.ttl(); expires || q.name == workQueue {
 			n += len(q.ready) + q.unacked
 		}

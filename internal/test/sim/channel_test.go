@@ -35,10 +35,11 @@ type channel struct {
 	unacked     []*delivery
 	takenBack   bool // acknowledgements can still be on their way
 
-	confirming bool
-	credit     credit
-	published  uint64  // the number of publishes so far
-	incoming   publish // waits for its header or body
+	confirming    bool
+	inTransaction bool // the library never commits one
+	credit        credit
+	published     uint64  // the number of publishes so far
+	incoming      publish // waits for its header or body
 }
 
 func (ch *channel) String() string {
@@ -65,16 +66,25 @@ func (ch *channel) receive(f protocol.Frame) {
 	case ch.closed:
 	case f.Kind == protocol.FrameHeader:
 		ch.incoming.header = readContentHeader(&d)
+		if !ch.incoming.header.hasBody() {
+			ch.finishPublish()
+		}
+		if !ch.connection.isCutOff() {
+			ch.connection.blockDuringAlarm()
+		}
 	case f.Kind == protocol.FrameBody && string(d) == closesChannel:
 		ch.refusef(amqp.PreconditionFailed, "PRECONDITION_FAILED - invalid message")
 	case f.Kind == protocol.FrameBody && string(d) == closesConnection:
 		ch.connection.fail(ch.current)
 	case f.Kind == protocol.FrameBody: // each body fits into one frame
 		ch.incoming.body = string(d)
-		if !ch.connection.isCutOff() {
-			ch.broker.accept(ch.incoming)
-			ch.connection.blockDuringAlarm()
-		}
+		ch.finishPublish()
+	}
+}
+
+func (ch *channel) finishPublish() {
+	if !ch.connection.isCutOff() && !ch.inTransaction {
+		ch.broker.accept(ch.incoming)
 	}
 }
 
@@ -116,6 +126,11 @@ func (ch *channel) answer(d *protocol.Decoder) {
 	case protocol.ConfirmSelect:
 		ch.confirming = true
 		ch.send(protocol.ConfirmSelectOK)
+	case protocol.TxSelect:
+		ch.inTransaction = true
+		ch.send(protocol.TxSelectOK)
+	case protocol.TxRollback:
+		ch.send(protocol.TxRollbackOK)
 	case protocol.ExchangeDeclare:
 		ch.declareExchange(d)
 	case protocol.ExchangeDelete:
@@ -124,6 +139,9 @@ func (ch *channel) answer(d *protocol.Decoder) {
 		ch.bind(d, protocol.ExchangeBindOK)
 	case protocol.QueueDeclare:
 		ch.declareQueue(d)
+	case protocol.QueueDelete:
+		delete(ch.broker.queues, d.Name())
+		ch.send(protocol.QueueDeleteOK, uint32(0))
 	case protocol.QueueBind:
 		ch.bind(d, protocol.QueueBindOK)
 	case protocol.QueueUnbind, protocol.ExchangeUnbind:
@@ -153,7 +171,9 @@ func (ch *channel) send(m protocol.Method, fields ...any) {
 
 func (ch *channel) sendContent(m message) {
 	ch.connection.send(protocol.Frame{Kind: protocol.FrameHeader, Channel: ch.id, Payload: m.header.encode()})
-	ch.connection.send(protocol.Frame{Kind: protocol.FrameBody, Channel: ch.id, Payload: []byte(m.body)})
+	if m.header.hasBody() {
+		ch.connection.send(protocol.Frame{Kind: protocol.FrameBody, Channel: ch.id, Payload: []byte(m.body)})
+	}
 }
 
 // refusef closes the channel with an error.
@@ -232,7 +252,12 @@ func (ch *channel) deleteExchange(d *protocol.Decoder) {
 func (ch *channel) declareQueue(d *protocol.Decoder) {
 	name, options := d.Name(), d.Flags()
 	if !options.Has(protocol.DeclarePassive) {
-		ch.broker.declareQueue(name, d.Table())
+		arguments := d.Table()
+		if ch.broker.bansClassic && arguments["x-queue-type"] == string(ladder.Classic) {
+			ch.connection.fail(ch.current)
+			return
+		}
+		ch.broker.declareQueue(name, arguments)
 	}
 	if ch.requireQueue(name) && !options.Has(protocol.DeclareNoWait) {
 		q := ch.broker.queues[name]

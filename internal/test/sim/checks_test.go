@@ -60,6 +60,7 @@ type messageState struct {
 	mayRepeat    bool // the confirm of a copy has missed silenceLimit, or a stop has given up on it
 	handled      int
 	failed       int // arrivals in the failed queue
+	wasHeld      bool
 }
 
 type deliveryState struct {
@@ -142,7 +143,7 @@ func (c *checker) publishing(m plannedMessage) {
 func (c *checker) published(name string, err error) {
 	m := c.messages[name]
 	m.safeToRetry = err != nil && ladder.SafeToRetry(err)
-	recoversInTime := !c.scenario.has(nacks, brokerRestart, writesHang, alarm, routesFlap) && c.scenario.confirmDelay == promptly
+	recoversInTime := !c.scenario.has(nacks, brokerRestart, writesHang, alarm, routesFlap, networkStall) && c.scenario.confirmDelay == promptly
 	switch {
 	case err == nil && !m.confirmed:
 		c.lostOrEarlyf("the publish of %s returned nil, but the broker has not confirmed it", name)

@@ -41,8 +41,23 @@ type connection struct {
 	expired  bool       // the login may no longer publish or bind
 	changed  *sync.Cond // of unsent and closed
 	closed   bool
-	failed   bool // the broker has sent connection.close
-	blocked  bool // by an alarm
+	failed   bool   // the broker has sent connection.close
+	blocked  bool   // by an alarm
+	stall    period // of the network, on the way to the broker
+	resets   bool   // closing the client's socket discards what it has not sent
+}
+
+// A clientSocket is the client's end of a connection.
+type clientSocket struct {
+	net.Conn
+	connection *connection
+}
+
+// SetLinger is the method of a TCP socket.
+func (s clientSocket) SetLinger(seconds int) error {
+	c := s.connection
+	c.broker.update(func() { c.resets = seconds == 0 })
+	return nil
 }
 
 // dialer returns the function with which a client connects. It opens no real socket.
@@ -60,7 +75,7 @@ func (b *broker) dialer(from *client) session.DialFunc {
 		b.connections = append(b.connections, c)
 		go c.read()
 		go c.write()
-		return near, nil
+		return clientSocket{near, c}, nil
 	}
 }
 
@@ -69,7 +84,11 @@ func (c *connection) isCutOff() bool { return c.node == c.broker.cutNode }
 func (c *connection) read() {
 	b := c.broker
 	defer b.update(func() {
-		if !c.client.dead { // see simulation.kill
+		switch {
+		case c.client.dead: // see simulation.kill
+		case c.stall.active() && !c.resets: // the client's kernel still sends the rest
+			b.after(c.stall.remaining()+b.confirmDelay+time.Second, c.close)
+		default:
 			c.close()
 		}
 	})

@@ -34,7 +34,7 @@ func (c *connection) hasCredit() bool {
 
 // readOn passes the unread frames to their channels, as far as the credit lasts.
 func (c *connection) readOn() {
-	for len(c.unread) > 0 && !c.closed && !c.blocked && c.hasCredit() {
+	for len(c.unread) > 0 && !c.closed && !c.blocked && !c.stall.active() && c.hasCredit() {
 		f := c.unread[0]
 		c.unread = c.unread[1:]
 		c.channel(f.Channel).receive(f)

@@ -3,6 +3,7 @@ package sim_test
 import (
 	"maps"
 	"slices"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -34,7 +35,17 @@ func (c *connection) fail(during protocol.Method) {
 	c.channel(0).send(protocol.ConnectionClose, uint16(amqp.InternalError), "INTERNAL_ERROR", during)
 }
 
-// blockDuringAlarm stops reading from a connection that has just published.
+// stallPublishers delays all that the publishers send on their present connections.
+func (b *broker) stallPublishers(length time.Duration) {
+	for _, c := range b.connections {
+		if c.client.name == "publisher" {
+			c.stall.extend(length)
+			b.after(length, c.readOn)
+		}
+	}
+}
+
+// blockDuringAlarm stops reading from a connection that has just begun a publish.
 func (c *connection) blockDuringAlarm() {
 	if c.broker.alarm.active() && !c.blocked {
 		c.blocked = true

@@ -15,11 +15,13 @@ type contentHeader struct {
 	persistent    bool
 	correlationID string
 	messageID     string
+	expiration    string
 
-	prefix        []byte
-	present       protocol.Flags
-	before, after []byte // the encoded properties around correlationID
-	headersOffset int    // in before
+	prefix           []byte
+	present          protocol.Flags
+	before, after    []byte // the encoded properties around correlationID
+	headersOffset    int    // in before
+	expirationOffset int    // in after
 }
 
 const contentPrefixSize = 12 // class, weight and size of the body
@@ -51,13 +53,28 @@ func readContentHeader(d *protocol.Decoder) contentHeader {
 	if h.present.Has(protocol.HasReplyTo) {
 		d.ShortString()
 	}
+	h.expirationOffset = len(h.after) - len(*d)
 	if h.present.Has(protocol.HasExpiration) {
-		d.ShortString()
+		h.expiration = d.ShortString()
 	}
 	if h.present.Has(protocol.HasMessageID) {
 		h.messageID = d.ShortString()
 	}
 	return h
+}
+
+func (h contentHeader) hasBody() bool {
+	size := protocol.Decoder(h.prefix[contentPrefixSize-8:])
+	return size.LongLong() > 0
+}
+
+func (h *contentHeader) removeExpiration() {
+	if h.expiration != "" {
+		end := h.expirationOffset + len(protocol.Encode(h.expiration))
+		h.after = slices.Concat(h.after[:h.expirationOffset], h.after[end:])
+		h.present &^= protocol.HasExpiration
+		h.expiration = ""
+	}
 }
 
 // addHeader adds a header whose value is encoded with its type. The message must already have

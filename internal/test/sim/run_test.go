@@ -149,6 +149,12 @@ func (s *simulation) apply(e event) {
 		}
 	case alarm:
 		b.alarm.extend(e.length)
+	case networkStall:
+		b.stallPublishers(e.length)
+	case clockAhead:
+		b.clockAhead = e.length
+	case clockBehind:
+		b.clockAhead = -e.length
 	case routesFlap:
 		b.routesFlap.extend(e.length)
 	case networkCut:

@@ -111,7 +111,7 @@ var (
 	consumerEvents = []eventKind{outage, throttling, pause, consumerRestart}
 	keyEvents      = []eventKind{keyOutage, keyThrottling, keyHang}
 	stopEvents     = []eventKind{consumerRestart, interruptedStart}
-	brokerEvents   = slices.Concat(commonFaults, rareFaults)
+	brokerEvents   = slices.Concat(commonFaults, rareFaults, holdingFaults)
 	commonFaults   = []eventKind{networkCut, cutBeforeStore, cutAfterStore, brokerRestart, nacks, failedQueueFull, failedQueueDelete}
 )
 
@@ -145,6 +145,7 @@ func newScenario(seed int) *scenario {
 	s.addSurroundings(seed)
 	s.addFeatures(seed)
 	s.addCrashes(seed)
+	s.addHolding(seed)
 	return s
 }
 
