@@ -16,7 +16,7 @@ func deadline(ctx context.Context, l *lab) (_ *section, err error) {
 	spread := pick(l, time.Second, 5*time.Second)
 	messages := pick(l, 1_000, 20_000)
 	ahead := pick(l, 2*time.Second, 5*time.Second)
-	config := ladder.Config{Name: "deadline", Unit: 10 * time.Millisecond}
+	config := ladder.Config{Name: "deadline", Unit: 10 * time.Millisecond, MaxHoldingDelay: levelsOnly}
 	exact, err := ladder.New(config)
 	if err != nil {
 		return nil, err

@@ -16,7 +16,7 @@ import (
 func TestAllDueAtOnASlowMachine(t *testing.T) {
 	t.Parallel()
 	l := &lab{quick: true, url: brokertest.VHost(t), start: time.Now()}
-	config := ladder.Config{Name: "deadline", Unit: 10 * time.Millisecond, Levels: 12}
+	config := ladder.Config{Name: "deadline", Unit: 10 * time.Millisecond, Levels: 12, MaxHoldingDelay: levelsOnly}
 	declared, err := ladderSystem(slackNone, config)
 	require.NoError(t, err)
 	require.NoError(t, with(l.url, declared.declare))

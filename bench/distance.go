@@ -66,7 +66,7 @@ func distance(ctx context.Context, l *lab) (_ *section, err error) {
 	defer func() { err = errors.Join(err, broker.Close()) }() //nolint:contextcheck // it ends when ctx has ended, too
 	site.url = url
 	site.managementURL = broker.ManagementURL()
-	if site.ladder, err = ladder.New(ladder.Config{Levels: pick(l, 12, ladder.DefaultLevels), Journal: true}); err != nil {
+	if site.ladder, err = ladder.New(ladder.Config{Levels: pick(l, 12, ladder.DefaultLevels), Journal: true, MaxHoldingDelay: levelsOnly}); err != nil {
 		return nil, err
 	}
 	few, many := pick(l, 2, 30), pick(l, 3, 300)

@@ -15,7 +15,7 @@ import (
 // amqp091-go alone and the same number of outstanding confirms. All variants use the same queues
 // and routing keys.
 func publish(ctx context.Context, l *lab) (_ *section, err error) {
-	ours, err := ladder.New(ladder.Config{Name: "publish", Levels: 12})
+	ours, err := ladder.New(ladder.Config{Name: "publish", Levels: 12, MaxHoldingDelay: levelsOnly})
 	if err != nil {
 		return nil, err
 	}

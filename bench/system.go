@@ -19,6 +19,9 @@ const (
 	destination  = "bench.message"
 	sinkName     = "bench.sink"
 	argQueueType = "x-queue-type"
+	// levelsOnly is the MaxHoldingDelay of scenarios that measure the levels with a Publisher. On
+	// RabbitMQ 4.4, the default would move their short delays to holding queues during the run.
+	levelsOnly = -time.Second
 )
 
 // A system is a way to delay messages: its objects on the broker, and the route of a message into

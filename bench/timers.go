@@ -47,7 +47,7 @@ func withStation(ctx context.Context, l *lab, title string, measure func(*statio
 		return nil, err
 	}
 
-	config := ladder.Config{Name: "timers"}
+	config := ladder.Config{Name: "timers", MaxHoldingDelay: levelsOnly}
 	declared, err := ladderSystem(slackNone, config)
 	if err != nil {
 		return nil, err
