@@ -75,12 +75,13 @@ func number(f float64) string {
 // whole formats a count.
 func whole(f float64) string { return strconv.FormatFloat(f, 'f', 0, 64) }
 
-// write writes the report to a directory: report.md, results.csv and a picture for each figure.
-func write(directory string, sections map[string]*section, order []string) error {
+// write writes the report for a release series of RabbitMQ to a directory: its Markdown file, its
+// lines of results.csv, and a picture for each figure.
+func write(directory, series string, sections map[string]*section, order []string) error {
 	if err := os.MkdirAll(directory, 0o755); err != nil { //nolint:gosec // documentation is public
 		return err
 	}
-	if err := writeFile(filepath.Join(directory, "report.md"), func(w io.Writer) error {
+	if err := writeFile(filepath.Join(directory, "report-"+series+".md"), func(w io.Writer) error {
 		return writeMarkdown(w, sections, order)
 	}); err != nil {
 		return err
@@ -145,9 +146,16 @@ func writeRow(b *strings.Builder, cells []string) {
 // scenarios, as in "conditions of start".
 const fullConditions = "conditions"
 
+// splitName separates the name of a section from the suffix that forSeries and forDisk have added.
+func splitName(name string) (plain, suffix string) {
+	plain, _, _ = strings.Cut(name, withSyncDelay)
+	plain, _, _ = strings.Cut(plain, onBroker)
+	return plain, name[len(plain):]
+}
+
 // updateCSV writes one line for each cell of each table. A partial run keeps the file's lines of
 // scenarios that it has not measured. A full run drops them, because its conditions are not theirs.
-// Both keep the lines of other sync delays.
+// Both keep the lines of other release series and sync delays.
 func updateCSV(file string, sections map[string]*section, order []string) error {
 	content, err := os.ReadFile(file) //nolint:gosec // the directory is the user's choice
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -161,10 +169,10 @@ func updateCSV(file string, sections map[string]*section, order []string) error 
 		lines = [][]string{{"scenario", "table", "row", "column", "value"}}
 	}
 	for _, name := range order {
-		if plain, delay, _ := strings.Cut(name, withSyncDelay); plain == fullConditions {
+		if plain, suffix := splitName(name); plain == fullConditions {
 			lines = append(lines[:1], slices.DeleteFunc(lines[1:], func(line []string) bool {
-				_, other, _ := strings.Cut(line[0], withSyncDelay)
-				return other == delay
+				_, other := splitName(line[0])
+				return other == suffix
 			})...)
 		}
 		var fresh [][]string

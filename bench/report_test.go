@@ -22,9 +22,9 @@ func TestReport(t *testing.T) {
 		},
 		targets: []target{{what: "ratio", got: 2, want: 1.5}, {what: "early", got: 1, want: 0, atMost: true}},
 	}}
-	require.NoError(t, write(directory, sections, []string{"one"}))
+	require.NoError(t, write(directory, "4.4", sections, []string{"one"}))
 
-	report, err := os.ReadFile(filepath.Join(directory, "report.md"))
+	report, err := os.ReadFile(filepath.Join(directory, "report-4.4.md"))
 	require.NoError(t, err)
 	for _, part := range []string{
 		"## One\n\nWhat was done.\n", "Speeds:\n\n|  | per second |\n|---|---:|\n| ours | 2 |\n",
@@ -50,13 +50,13 @@ func TestOnlyAPartialRunKeepsTheValuesOfOtherScenarios(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte(head+"again,,a,n,1\nagain,,b,n,1\nother,,a,n,1\nfailed,,a,n,1\n"), 0o600))
 	measured := &section{tables: []table{{columns: []string{"", "n"}, rows: [][]string{{"a", "2"}}}}}
 	sections := map[string]*section{"new": measured, "again": measured, "failed": {}}
-	require.NoError(t, write(directory, sections, []string{"new", "again", "failed"}))
+	require.NoError(t, write(directory, "4.4", sections, []string{"new", "again", "failed"}))
 	values, err := os.ReadFile(file)
 	require.NoError(t, err)
 	assert.Equal(t, head+"again,,a,n,2\nother,,a,n,1\nfailed,,a,n,1\nnew,,a,n,2\n", string(values))
 
 	sections[fullConditions] = measured
-	require.NoError(t, write(directory, sections, []string{fullConditions, "failed"}))
+	require.NoError(t, write(directory, "4.4", sections, []string{fullConditions, "failed"}))
 	values, err = os.ReadFile(file)
 	require.NoError(t, err)
 	assert.Equal(t, head+"conditions,,a,n,2\n", string(values))

@@ -33,7 +33,7 @@ func TestResultsOfEachDiskStandBesideTheOthers(t *testing.T) {
 			}
 		}
 		sections, names = forDisk(delay, sections, names)
-		require.NoError(t, write(directory, sections, names))
+		require.NoError(t, write(directory, "4.4", sections, names))
 		values, err := os.ReadFile(filepath.Join(directory, "results.csv"))
 		require.NoError(t, err)
 		return string(values)
