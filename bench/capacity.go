@@ -2,17 +2,13 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"math/bits"
-	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
-
-	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
 )
@@ -219,94 +215,8 @@ const (
 	warmUp = 2 * longestDelay
 )
 
-// A load says how sustained measures.
-type load struct {
-	onTheirWay     int
-	warmUp, window time.Duration
-	// leastWarmUp is the shortest warm-up. The first messages are all sent at once, so until the
-	// last of them is due, more can arrive than the system could sustain.
-	leastWarmUp time.Duration
-}
-
 func usualLoad(l *lab) load {
 	return pick(l,
-		load{onTheirWay: quickOnTheirWay, warmUp: warmUp, window: quickWindow},
-		load{onTheirWay: onTheirWay, warmUp: warmUp, window: fullWindow, leastWarmUp: longestDelay})
-}
-
-// sustained declares a system, keeps a constant number of messages on their way through it, and
-// returns the rate of arrivals. Then it removes the system.
-func sustained(ctx context.Context, load load, url string, of *system) (perSecond float64, err error) {
-	if err := with(url, of.declare); err != nil {
-		return 0, err
-	}
-	defer func() { err = errors.Join(err, with(url, of.remove)) }()
-	conn, ch, err := dial(url)
-	if err != nil {
-		return 0, err
-	}
-	defer func() { err = errors.Join(err, conn.Close()) }()
-	arriving, err := openSink(url)
-	if err != nil {
-		return 0, err
-	}
-	defer func() { err = errors.Join(err, arriving.close()) }()
-
-	places := make(chan struct{}, load.onTheirWay)
-	enough := make(chan struct{})
-	receiving, failed := context.WithCancelCause(ctx)
-	defer failed(nil)
-	sent := make(chan error, 1)
-	go func() {
-		random := rand.New(rand.NewPCG(3, 4))
-		err := stream(ctx, ch, window, func() (letter, bool, error) {
-			select {
-			case places <- struct{}{}:
-			case <-enough:
-				return letter{}, false, nil
-			case <-ctx.Done():
-				return letter{}, false, context.Cause(ctx)
-			}
-			delay := time.Duration(1+random.Int64N(capacityRange-1)) * capacityUnit
-			exchange, key, err := of.route(delay)
-			next := letter{exchange: exchange, key: key, publishing: of.message(delay, 0)}
-			if of.keyAsCC {
-				next.key, next.publishing.Headers = destination, amqp.Table{"CC": []any{key}}
-			}
-			return next, true, err
-		})
-		if err != nil {
-			failed(fmt.Errorf("sending: %w", err)) // nothing more will arrive
-		}
-		sent <- err
-	}()
-	start := time.Now()
-	var from, to time.Time
-	arrived, early, counted := 0, 0, 0
-	err = arriving.take(receiving, func(body []byte, at time.Time) bool {
-		<-places
-		arrived++
-		if due, _ := unstamp(body); of.ours && at.Before(due) {
-			early++
-		}
-		switch {
-		case !from.IsZero():
-			counted++
-			to = at
-		case arrived >= load.onTheirWay && at.Sub(start) > load.leastWarmUp || at.Sub(start) > load.warmUp:
-			from, to = at, at
-		}
-		return to.Sub(from) < load.window
-	})
-	close(enough)
-	if failure := <-sent; err == nil {
-		err = failure
-	}
-	if err == nil && early > 0 {
-		err = fmt.Errorf("%d of %d messages were early", early, arrived)
-	}
-	if err != nil {
-		return 0, err
-	}
-	return float64(counted) / to.Sub(from).Seconds(), nil
+		load{longest: capacityRange - 1, onTheirWay: quickOnTheirWay, warmUp: warmUp, window: quickWindow},
+		load{longest: capacityRange - 1, onTheirWay: onTheirWay, warmUp: warmUp, window: fullWindow, leastWarmUp: longestDelay})
 }

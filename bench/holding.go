@@ -62,7 +62,7 @@ func holding(ctx context.Context, l *lab) (*section, error) {
 		return nil, err
 	}
 	// The usual load would limit the rate to 3,900 per second.
-	load := pick(l, usualLoad(l), load{onTheirWay: 3 * onTheirWay, warmUp: 3 * warmUp, window: 8 * time.Second, leastWarmUp: longestDelay})
+	load := pick(l, usualLoad(l), load{longest: capacityRange - 1, onTheirWay: 3 * onTheirWay, warmUp: 3 * warmUp, window: 8 * time.Second, leastWarmUp: longestDelay})
 	s.text = fmt.Sprintf("Capacity and lateness are measured as above, but with %d messages on their way, for %s. "+
 		"The messages of one destination use one holding queue.", load.onTheirWay, load.window)
 	if err := holdingCapacity(ctx, l, s, load, all, one); err != nil {

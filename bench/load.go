@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -129,14 +130,33 @@ func concurrently(goroutines, times int, do func(i int) error) error {
 	return <-failed
 }
 
-// A sink consumes the queue that all systems deliver to.
+// together runs functions concurrently, and waits for all. The first error ends the context of the
+// others, and is the result.
+func together(ctx context.Context, functions ...func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var running sync.WaitGroup
+	for _, f := range functions {
+		running.Go(func() {
+			if err := f(ctx); err != nil {
+				cancel(err)
+			}
+		})
+	}
+	running.Wait()
+	return context.Cause(ctx)
+}
+
+// A sink consumes a queue that a system delivers to.
 type sink struct {
 	conn       *amqp.Connection
 	ch         *amqp.Channel
 	deliveries <-chan amqp.Delivery
 }
 
-func openSink(url string) (*sink, error) {
+func openSink(url string) (*sink, error) { return openSinkOf(url, sinkName) }
+
+func openSinkOf(url, queue string) (*sink, error) {
 	conn, ch, err := dial(url)
 	if err != nil {
 		return nil, err
@@ -144,7 +164,7 @@ func openSink(url string) (*sink, error) {
 	if err := ch.Qos(prefetch, 0, false); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
-	deliveries, err := ch.Consume(sinkName, "", false, false, false, false, nil)
+	deliveries, err := ch.Consume(queue, "", false, false, false, false, nil)
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
@@ -154,7 +174,7 @@ func openSink(url string) (*sink, error) {
 // take calls got for each message until got returns false. It acknowledges fifty messages at a
 // time.
 func (s *sink) take(ctx context.Context, got func(body []byte, at time.Time) bool) error {
-	const together = 50
+	const perAck = 50
 	for n := 1; ; n++ {
 		select {
 		case <-ctx.Done():
@@ -164,7 +184,7 @@ func (s *sink) take(ctx context.Context, got func(body []byte, at time.Time) boo
 				return errors.New("the consumer's channel was closed")
 			}
 			more := got(d.Body, time.Now())
-			if !more || n%together == 0 {
+			if !more || n%perAck == 0 {
 				if err := d.Ack(true); err != nil {
 					return fmt.Errorf("acknowledging: %w", err)
 				}
@@ -177,3 +197,40 @@ func (s *sink) take(ctx context.Context, got func(body []byte, at time.Time) boo
 }
 
 func (s *sink) close() error { return s.conn.Close() }
+
+// sinks consume several queues, each on its own connection.
+type sinks []*sink
+
+func openSinks(url string, queues []string) (sinks, error) {
+	var all sinks
+	for _, queue := range queues {
+		s, err := openSinkOf(url, queue)
+		if err != nil {
+			return nil, errors.Join(err, all.close())
+		}
+		all = append(all, s)
+	}
+	return all, nil
+}
+
+// take calls got for each message until got returns false once. The calls for different queues are
+// concurrent.
+func (all sinks) take(ctx context.Context, got func(body []byte, at time.Time) bool) error {
+	errEnough := errors.New("enough messages")
+	var takers []func(context.Context) error
+	for _, s := range all {
+		takers = append(takers, func(ctx context.Context) error { return cmp.Or(s.take(ctx, got), errEnough) })
+	}
+	if err := together(ctx, takers...); !errors.Is(err, errEnough) {
+		return err
+	}
+	return nil
+}
+
+func (all sinks) close() error {
+	var errs []error
+	for _, s := range all {
+		errs = append(errs, s.close())
+	}
+	return errors.Join(errs...)
+}

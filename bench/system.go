@@ -32,8 +32,18 @@ type system struct {
 	holds    bool // messages wait in holding queues
 	keyAsCC  bool // the key from route goes into the header CC, as for a user's exchange
 	topology ladder.Topology
+	// queues are the queues that receive the messages. Without any, the sink does.
+	queues []string
 	// route returns the exchange and the routing key for a delay.
 	route func(time.Duration) (exchange, key string, err error)
+}
+
+// receivers returns the queues in which the system's messages end.
+func (s *system) receivers() []string {
+	if len(s.queues) == 0 {
+		return []string{sinkName}
+	}
+	return s.queues
 }
 
 // ladderSystem returns a ladder of this library with the sink bound as a consumer binds its queue.
