@@ -134,7 +134,7 @@ func sustained(ctx context.Context, load load, url string, of *system) (perSecon
 					return letter{}, false, context.Cause(ctx)
 				}
 				exchange, key, err := of.route(delay)
-				next := letter{exchange: exchange, key: key, publishing: of.message(delay, 0)}
+				next := letter{exchange: exchange, key: key, mandatory: of.mandatory, publishing: of.message(delay, 0)}
 				if of.keyAsCC {
 					next.key, next.publishing.Headers = destination, amqp.Table{"CC": []any{key}}
 				}

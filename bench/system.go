@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"math/bits"
 	"slices"
 	"strconv"
 	"strings"
@@ -27,15 +28,51 @@ const (
 // A system is a way to delay messages: its objects on the broker, and the route of a message into
 // them.
 type system struct {
-	name     string
-	ours     bool
-	holds    bool // messages wait in holding queues
-	keyAsCC  bool // the key from route goes into the header CC, as for a user's exchange
-	topology ladder.Topology
+	name      string
+	ours      bool
+	keyAsCC   bool // the key from route goes into the header CC, as for a user's exchange
+	mandatory bool // the sender asks the broker to return a message that it cannot route
+	topology  ladder.Topology
 	// queues are the queues that receive the messages. Without any, the sink does.
 	queues []string
 	// route returns the exchange and the routing key for a delay.
 	route func(time.Duration) (exchange, key string, err error)
+	// routeTo is like route, for one of the queues. Only systems with queues have it.
+	routeTo func(delay time.Duration, queue string) (exchange, key string, err error)
+	// stamp adds to a message what the system needs besides the routing key. It can be nil.
+	stamp func(msg *amqp.Publishing, due time.Time, delay time.Duration)
+}
+
+// message returns a stamped message for the system.
+func (s *system) message(delay time.Duration, n uint32) amqp.Publishing {
+	due := time.Now().Add(delay)
+	msg := stamped(due, n)
+	if s.stamp != nil {
+		s.stamp(&msg, due, delay)
+	}
+	return msg
+}
+
+// deliverTo declares a quorum queue for each name, and lets the messages take turns among them.
+// The caller binds the queues and sets routeTo.
+func (s *system) deliverTo(queues []string) {
+	s.queues = queues
+	for _, name := range queues {
+		q := sinkQueue(ladder.Quorum)
+		q.Name = name
+		s.topology.Queues = append(s.topology.Queues, q)
+	}
+	var turn atomic.Int64
+	s.route = func(d time.Duration) (exchange, key string, err error) {
+		return s.routeTo(d, queues[turn.Add(1)%int64(len(queues))])
+	}
+}
+
+// add adds objects to the system.
+func (s *system) add(t ladder.Topology) {
+	s.topology.Exchanges = append(s.topology.Exchanges, t.Exchanges...)
+	s.topology.Queues = append(s.topology.Queues, t.Queues...)
+	s.topology.Bindings = append(s.topology.Bindings, t.Bindings...)
 }
 
 // receivers returns the queues in which the system's messages end.
@@ -68,7 +105,7 @@ func servicesSystem(name string, config ladder.Config, services int) (*system, e
 	facts := route.Facts{Kind: route.Permanent}
 	facts.Refused.Entry = services == 0 || l.EntryQueue(sinkName) == ""
 	for _, to := range destinations {
-		if err := s.addService(l, facts, to); err != nil {
+		if err := s.addService(l, facts, to, sinkName); err != nil {
 			return nil, err
 		}
 	}
@@ -80,8 +117,26 @@ func servicesSystem(name string, config ladder.Config, services int) (*system, e
 	return s, nil
 }
 
-// addService adds the route of a queue that has the name of its destination, but ends in the sink.
-func (s *system) addService(l *ladder.Ladder, facts route.Facts, to string) error {
+// queuesSystem returns a ladder whose messages take turns among queues. Each queue has the name of
+// its destination, and the route that a consumer sets up.
+func queuesSystem(name string, l *ladder.Ladder, queues []string) (*system, error) {
+	s := &system{name: name, ours: true, topology: l.Topology()}
+	s.deliverTo(queues)
+	for _, queue := range queues {
+		if err := s.addService(l, route.Facts{Kind: route.Permanent}, queue, queue); err != nil {
+			return nil, err
+		}
+	}
+	s.routeTo = func(d time.Duration, queue string) (exchange, key string, err error) {
+		r, err := l.Route(d, queue)
+		return r.Exchange, r.Key, err
+	}
+	return s, nil
+}
+
+// addService adds the route of a queue that has the name of its destination. The route ends in
+// receiver, which can be another queue.
+func (s *system) addService(l *ladder.Ladder, facts route.Facts, to, receiver string) error {
 	key, err := l.BindingKey(to)
 	if err != nil {
 		return err
@@ -91,12 +146,10 @@ func (s *system) addService(l *ladder.Ladder, facts route.Facts, to string) erro
 	t := topologyOf(slices.Concat(target.Objects(plan.Route), plan.Keys[0]))
 	for i, b := range t.Bindings {
 		if b.Destination == to {
-			t.Bindings[i].Destination = sinkName
+			t.Bindings[i].Destination = receiver
 		}
 	}
-	s.topology.Exchanges = append(s.topology.Exchanges, t.Exchanges...)
-	s.topology.Queues = append(s.topology.Queues, t.Queues...)
-	s.topology.Bindings = append(s.topology.Bindings, t.Bindings...)
+	s.add(t)
 	return nil
 }
 
@@ -125,19 +178,38 @@ const otherLevels = 28
 // chain without alternate exchanges. Messages enter at their highest bit. The original has a unit
 // of one second.
 func nserviceBus(unit time.Duration, queueType ladder.QueueType) *system {
-	name := func(level int) string { return fmt.Sprintf("nsb.v2.delay-level-%02d", level) }
-	const delivery = "nsb.v2.delay-delivery"
-	t := chain(name, delivery, unit, queueType)
+	t := chain(nserviceBusLevel, nserviceBusDelivery, unit, queueType)
 	t.Queues = append(t.Queues, sinkQueue(queueType))
-	t.Bindings = append(t.Bindings, ladder.Binding{Source: delivery, Destination: sinkName, Target: ladder.ToQueue, Key: "#." + destination})
+	t.Bindings = append(t.Bindings, nserviceBusBinding(sinkName, destination))
 	return &system{name: "NServiceBus copy", topology: t, route: func(d time.Duration) (exchange, key string, err error) {
-		units := ceiling(d, unit)
-		top := 0
-		for units>>(top+1) != 0 {
-			top++
-		}
-		return name(top), prefix(units) + destination, nil
+		return nserviceBusRoute(ceiling(d, unit), destination)
 	}}
+}
+
+// nserviceBusTo is like nserviceBus, but its messages take turns among quorum queues.
+func nserviceBusTo(name string, unit time.Duration, queues []string) *system {
+	s := &system{name: name, topology: chain(nserviceBusLevel, nserviceBusDelivery, unit, ladder.Quorum)}
+	s.deliverTo(queues)
+	for _, queue := range queues {
+		s.topology.Bindings = append(s.topology.Bindings, nserviceBusBinding(queue, queue))
+	}
+	s.routeTo = func(d time.Duration, queue string) (exchange, key string, err error) {
+		return nserviceBusRoute(ceiling(d, unit), queue)
+	}
+	return s
+}
+
+const nserviceBusDelivery = "nsb.v2.delay-delivery"
+
+func nserviceBusLevel(level int) string { return fmt.Sprintf("nsb.v2.delay-level-%02d", level) }
+
+func nserviceBusBinding(queue, to string) ladder.Binding {
+	return ladder.Binding{Source: nserviceBusDelivery, Destination: queue, Target: ladder.ToQueue, Key: "#." + to}
+}
+
+func nserviceBusRoute(units uint64, to string) (exchange, key string, err error) {
+	top := max(bits.Len64(units)-1, 0)
+	return nserviceBusLevel(top), prefix(units) + to, nil
 }
 
 // kombu returns a copy of the ladder of Celery and Kombu. It differs from that of NServiceBus in
