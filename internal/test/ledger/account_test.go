@@ -16,19 +16,20 @@ const recovery = 20 * time.Second
 type account struct {
 	*scenario
 
-	mu          sync.Mutex
-	began       time.Time
-	records     map[string]*record // by MessageId
-	repeated    []message          // the further messages of a rolling restart
-	watched     []*record          // the messages for the bystander, which are not in the scenario
-	brokerBack  time.Time          // when the broker's last restart ended
-	faults      []span
-	pauses      []span
-	heldKeys    map[heldKey]bool
-	stops       int // of replicas
-	killedScans int // including killed stops; they are not among the faults
-	history     []note
-	violations  []violation
+	mu           sync.Mutex
+	began        time.Time
+	records      map[string]*record // by MessageId
+	repeated     []message          // the further messages of a rolling restart
+	watched      []*record          // the messages for the bystander, which are not in the scenario
+	brokerBack   time.Time          // when the broker's last restart ended
+	faults       []span
+	pauses       []span
+	heldKeys     map[heldKey]bool
+	stops        int // of replicas
+	heldMessages int // have waited in a holding queue
+	killedScans  int // including killed stops; they are not among the faults
+	history      []note
+	violations   []violation
 }
 
 // A record is what happened to one message.

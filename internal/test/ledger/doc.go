@@ -20,5 +20,7 @@
 //	-timing       adds the checks that only hold on an idle machine, such as that of RateLimit
 //	-rolling      instead drains and restarts each of three nodes under load, with one seed
 //
+// With LADDER_HOLDING=on, publishers use the holding queues of RabbitMQ 4.4 from their first message.
+//
 // The rolling restart takes minutes, so CI runs it only in the stage soak.
 package ledger

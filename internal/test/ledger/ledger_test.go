@@ -152,8 +152,8 @@ func concurrently(runs []*run, do func(*run)) {
 func verify(t *testing.T, a *account) {
 	t.Helper()
 	a.check()
-	t.Logf("%d messages, %d duplicates, %d calls, %d held keys, %d faults: %v",
-		len(a.records), a.duplicates(), len(a.allCalls()), len(a.heldKeys), len(a.faults), a.has)
+	t.Logf("%d messages, %d in holding queues, %d duplicates, %d calls, %d held keys, %d faults: %v",
+		len(a.records), a.heldMessages, a.duplicates(), len(a.allCalls()), len(a.heldKeys), len(a.faults), a.has)
 	if *logHistory {
 		t.Logf("%v\n%s", a.scenario, a.historyOf(""))
 	}

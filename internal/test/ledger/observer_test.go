@@ -39,7 +39,12 @@ func (o observer) ConnectionLost(e ladder.ConnectionEvent) {
 
 func (o observer) Published(_ context.Context, e ladder.PublishEvent) {
 	if o.name == publisherName {
-		o.account.update(func(a *account) { a.record(e.MessageID).sends = e.Attempts })
+		o.account.update(func(a *account) {
+			a.record(e.MessageID).sends = e.Attempts
+			if e.Held {
+				a.heldMessages++
+			}
+		})
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -146,11 +147,24 @@ func (r *run) replacePublisher(ctx context.Context) error {
 		return err
 	}
 	err = r.declare(ctx, "connecting the publisher", p.Ping)
+	if err == nil && brokertest.AlwaysHolding() {
+		r.awaitHolding(ctx, p)
+	}
 	r.publishing.Lock()
 	defer r.publishing.Unlock()
 	r.closePublisher(ctx)
 	r.publisher = p
 	return err
+}
+
+// awaitHolding probes at once, because most of a scenario would be over before the publisher's own
+// probe. A probe can fail on a busy machine, which is no symptom of a fault.
+func (r *run) awaitHolding(ctx context.Context, p *ladder.Publisher) {
+	r.broker.declaring.RLock()
+	defer r.broker.declaring.RUnlock()
+	ctx, cancel := context.WithTimeout(ctx, testwait.Limit)
+	defer cancel()
+	_ = fixture.Internals.AwaitHolding(ctx, p)
 }
 
 func (r *run) closePublisher(ctx context.Context) {
