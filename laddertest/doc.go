@@ -49,10 +49,11 @@
 // functions of testify. A handler that sleeps moves the clock. Messages that fall due during the
 // sleep are delivered late, which Delivery.Lateness shows.
 //
-// As with RabbitMQ, delays are rounded up to whole units of the ladder. Broker and network take no
-// time. Jitter in a retry policy stays random: set ExponentialBackoff.Jitter to -1 to test for
-// exact times. The messages of a held-back customer key (ConsumerConfig.Key) always wait for a
-// random time; see [Broker.Consume].
+// Delays are rounded up to whole units of the ladder, as in the levels. That is the latest that a
+// message can be, because holding queues do not round. Broker and network take no time. Jitter in a
+// retry policy stays random: set ExponentialBackoff.Jitter to -1 to test for exact times. The
+// messages of a held-back customer key (ConsumerConfig.Key) always wait for a random time; see
+// [Broker.Consume].
 //
 // # Timers
 //

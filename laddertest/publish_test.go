@@ -47,6 +47,29 @@ func TestRoundedUp(t *testing.T) {
 	})
 }
 
+// A holding queue would deliver the message on time, but a publisher can always fall back to the
+// levels. A test therefore sees the latest time.
+func TestMaxHoldingDelayKeepsTheRounding(t *testing.T) {
+	t.Parallel()
+	for _, limit := range []time.Duration{0, time.Hour, -1} {
+		l, err := ladder.New(ladder.Config{MaxHoldingDelay: limit})
+		require.NoError(t, err)
+		laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
+			handler := newRecorder()
+			b.Consume(ladder.ConsumerConfig{Queue: "mails", Destinations: []string{"mail.due"}}, handler.handle)
+			const messages = 10 // a publisher begins to hold after five seconds
+			for range messages {
+				publish(t, b, "mail.due", 1250*time.Millisecond, "hello")
+				b.Drain()
+			}
+			require.Len(t, handler.seen, messages)
+			for i, seen := range handler.seen {
+				assert.Equal(t, time.Duration(i+1)*2*time.Second, seen.after, limit)
+			}
+		})
+	}
+}
+
 func TestPublishAt(t *testing.T) {
 	t.Parallel()
 	run(t, func(t *testing.T, b *laddertest.Broker) {

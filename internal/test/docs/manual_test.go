@@ -55,10 +55,10 @@ func TestFirstPagesHideTheInside(t *testing.T) {
 	}
 }
 
-// Holding queues and slack are rare options with a section each, which no guide needs.
+// Slack is a rare option with a section of its own, which no guide needs.
 func TestGuidesLeaveOutRareOptions(t *testing.T) {
 	t.Parallel()
-	options := regexp.MustCompile(`(?i)holding\s+queue|slack`)
+	options := regexp.MustCompile(`(?i)slack`)
 	for name, document := range files(t, ".md") {
 		isGuide := name == "README.md" || path.Dir(name) == "docs"
 		if isGuide && name != "docs/design.md" && name != "docs/guarantees.md" {
