@@ -323,10 +323,13 @@ func (r *alertRules) holdingStuckRule() alertRule {
 }
 
 // holdingMissingRule fires if only some of the holding queues exist. A healthy ladder has all of
-// them, or none.
+// them, or none. A publisher that meets a limit of queues can also leave only the first few, and
+// uses the levels. So the rule needs the last queue to have existed within a day.
 func (r *alertRules) holdingMissingRule() alertRule {
-	want := len(r.ladder.HoldingQueues())
-	expr := fmt.Sprintf("count(count by (queue) (%s)) < %d", lastInWindow(r.readyMessages(r.holdingPattern())), want)
+	queues := r.ladder.HoldingQueues()
+	want := len(queues)
+	expr := fmt.Sprintf("count(count by (queue) (%s)) < %d\nand count(last_over_time(%s[1d]))",
+		lastInWindow(r.readyMessages(r.holdingPattern())), want, r.readyMessages(anyOf(queues[want-1])))
 	return r.newRule("LadderHoldingMissing", "critical", "5m", expr, escapeTemplate(r.ladder.String())+" lacks holding queues",
 		fmt.Sprintf("RabbitMQ reports {{ $value }} of its %d holding queues. The others have no majority, or were deleted with their messages. Run `ladder inspect`.", want))
 }

@@ -56,6 +56,7 @@ func TestFaultAlertsOfHoldingQueues(t *testing.T) {
 				s.series.queue("a", fmt.Sprint("hold-", i), "500x200", "0x200")
 			}
 			s.series.queue("a", "hold-echo", "50x200", "2x200")
+			s.series.queue("a", "echo.lost", "2x200", "2x200")
 			maps.Copy(s.series, c.changes)
 			d, _ := dashboardOf(t, s.arguments...)
 			s.present = []string{d.Panels[0].Targets[0].Expr + " == 4000"}
@@ -63,5 +64,20 @@ func TestFaultAlertsOfHoldingQueues(t *testing.T) {
 			s.other.fail(4, 1)
 			s.check(t)
 		})
+	}
+}
+
+// An older broker has no holding queues, and a limit of queues can leave only the first few.
+func TestFaultAlertsWithoutHoldingQueues(t *testing.T) {
+	t.Parallel()
+	for _, declared := range []int{0, 3} {
+		s := scenario{arguments: []string{"--levels", "3", "--unit", "1s"}, interval: "15s", at: "17m", series: scraped{}}
+		for _, queue := range []string{"level-00", "level-01", "level-02", "parking"} {
+			s.series.queue("a", queue, "0x200", "0x200")
+		}
+		for i := range declared {
+			s.series.queue("a", fmt.Sprint("hold-", i), "0x200", "0x200")
+		}
+		s.check(t)
 	}
 }

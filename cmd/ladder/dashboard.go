@@ -250,7 +250,7 @@ func (q *queries) quantiles(histogram string, labels ...string) []target {
 
 func (q *queries) holdingPanels() []panel {
 	return []panel{
-		stacked(linePanel("Holding queues", "short", "Messages that wait in one queue for their whole delay. This row is empty unless programs use holding queues.",
+		stacked(linePanel("Holding queues", "short", "Messages that wait in one queue for their whole delay. This row is empty before RabbitMQ 4.4, and until the holding queues are declared.",
 			newTarget("{{queue}}", "max by (queue) (%s)", q.totalMessages(q.holdingPattern())))),
 		linePanel("Ready in holding queues", "short", "A busy queue always has some. If their number never falls, run `ladder realign`.",
 			newTarget("{{queue}}", "max by (queue) (%s)", q.readyMessages(q.holdingPattern()))),
