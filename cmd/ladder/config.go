@@ -148,6 +148,8 @@ func checkSetting(flag *kong.Flag, value any) error {
 		want = "a whole number"
 	case *duration, time.Duration:
 		want = `a duration such as "30s"`
+	case *holdingLimit:
+		want = `a duration such as "30s", or "off"`
 	case []string:
 		want = `a list such as ["a", "b"]`
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/xml"
 	"fmt"
 	"io"
@@ -114,8 +115,9 @@ func (c *explainCommand) Run(flags *ladderFlags, stdio streams) error {
 	if flags.wantsJSON() {
 		return writeJSON(stdio.out, chosen)
 	}
-	if len(l.HoldingQueues()) > 0 && chosen.Asked > 0 && chosen.Asked <= l.Config().MaxHoldingDelay {
-		printProse(stdio.out, "A holding queue can take this delay on RabbitMQ 4.4, without rounding or slack. Otherwise the message takes this path:")
+	maxHeld := cmp.Or(l.Config().MaxHoldingDelay, ladder.DefaultMaxHoldingDelay)
+	if len(l.HoldingQueues()) > 0 && chosen.Asked > 0 && chosen.Asked <= maxHeld {
+		printProse(stdio.out, "On RabbitMQ 4.4, a new message with this delay can wait in a holding queue, without rounding or slack. Otherwise it takes this path:")
 		fmt.Fprintln(stdio.out)
 	}
 	return printDelayPath(stdio.out, chosen, exact, slack)

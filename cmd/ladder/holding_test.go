@@ -56,12 +56,22 @@ func TestDefinitionsIncludeHoldingQueuesOnRequest(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, "--max-holding-delay 9320h40m31s ", commandline.Flags(l))
 	assert.Equal(t, with, command(t, strings.Fields(commandline.Flags(l)+"definitions")...).out)
+
+	l, err = ladder.New(ladder.Config{MaxHoldingDelay: -1})
+	require.NoError(t, err)
+	assert.Equal(t, "--max-holding-delay off ", commandline.Flags(l))
+	assert.Equal(t, command(t, "definitions").out, command(t, strings.Fields(commandline.Flags(l)+"definitions")...).out)
 }
 
 func TestExplainMentionsAHoldingQueueUpToTheLimit(t *testing.T) {
 	t.Parallel()
 	for arguments, held := range map[string]bool{
-		"60s":                        false,
+		"15m":                        true,
+		"901s":                       false,
+		"15m --max-holding-delay 0":  true,
+		"1s --max-holding-delay off": false,
+		"1s --max-holding-delay -1s": false,
+		"1s --max-holding-delay=-1s": false,
 		"60s --max-holding-delay 1m": true,
 		"61s --max-holding-delay 1m": false,
 		"0s --max-holding-delay 1m":  false,
@@ -77,7 +87,17 @@ func TestMaxHoldingDelayInTheConfiguration(t *testing.T) {
 	t.Parallel()
 	assert.Contains(t, withConfig(t, `{"max-holding-delay": "7d"}`).out, "holding queue")
 	assert.Contains(t, withConfig(t, `{"max-holding-delay": 60}`).err, `line 1: "max-holding-delay" must be a duration`)
-	r := withConfig(t, `{"max-holding-delay": "-1s"}`)
-	assert.Equal(t, exitUsage, r.code)
-	assert.Contains(t, r.err, "--max-holding-delay -1s: must not be negative")
+	for _, value := range []string{`"-1s"`, `"off"`, `"0"`, `0`} {
+		r := withConfig(t, `{"max-holding-delay": `+value+`}`)
+		assert.Equal(t, exitOK, r.code, r.err)
+	}
+}
+
+func TestMaxHoldingDelayInTheEnvironment(t *testing.T) {
+	for value, held := range map[string]bool{"off": false, "-1s": false, "0": true} {
+		t.Setenv("LADDER_MAX_HOLDING_DELAY", value)
+		r := command(t, "explain", "1s")
+		require.Equal(t, exitOK, r.code, r.err)
+		assert.Equal(t, held, strings.Contains(r.out, "holding queue"), value)
+	}
 }

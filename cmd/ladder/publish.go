@@ -51,7 +51,6 @@ func (c *publishCommand) Validate() error {
 }
 
 func (c *publishCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
-	flags.MaxHoldingDelay = nil // the command would end before its publisher has tested the holding queues
 	l, err := flags.ladder()
 	if err != nil {
 		return err
