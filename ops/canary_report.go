@@ -22,8 +22,8 @@ type CanaryReport struct {
 	Doubled int `json:"doubled"`
 	// Holding lists the test messages for the holding queues. The counts above include them.
 	Holding []Probe `json:"holding,omitempty"`
-	// HoldingUntested says why holding queues were not tested, although the ladder asks for them
-	// and the broker offers them.
+	// HoldingUntested says why holding queues were not tested, although the ladder and the broker
+	// allow them.
 	HoldingUntested string `json:"holding_untested,omitempty"`
 	// Paths has the result of each path. The counts above include only the messages of
 	// [PathLevels], [PathChain] and [PathHolding].
@@ -49,7 +49,7 @@ const (
 	// [ladder.Ladder.EntryQueue].
 	PathEntry Path = "entry"
 	// PathHolding is the route through a holding queue. It is tested only on RabbitMQ 4.4 and
-	// later, and only if [ladder.Config].MaxHoldingDelay is set.
+	// later, if the queues exist and [ladder.Config].MaxHoldingDelay is not negative.
 	PathHolding Path = "holding"
 	// PathParking is the route of an unroutable message into the parking queue.
 	PathParking Path = "parking"

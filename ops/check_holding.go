@@ -30,11 +30,12 @@ func (d *diagnosis) checkHolding() {
 // holdingNotes returns a line for Report.Notes if publishers cannot reach some holding queues.
 func holdingNotes(l *ladder.Ladder, s *snapshot.Snapshot) []string {
 	missing := len(l.HoldingQueues()) - len(s.ExistingHoldingTopology(l).Bindings)
-	if !s.UsedAPI || len(s.Holding.Queues) == 0 || missing == 0 {
+	isOff := l.Config().MaxHoldingDelay < 0
+	if !s.UsedAPI || isOff || len(s.Holding.Queues) == 0 || missing == 0 {
 		return nil
 	}
 	return []string{fmt.Sprintf("Publishers cannot reach %d of the holding queues: a queue, an exchange or a binding is missing. "+
-		"New messages wait in the levels. To restore the missing objects, run %s with --max-holding-delay.",
+		"New messages wait in the levels. To restore the missing objects, run %s.",
 		missing, commandline.Complete("`ladder declare`", l))}
 }
 

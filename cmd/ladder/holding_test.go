@@ -1,8 +1,10 @@
 package main
 
 import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
 	"math"
-	"slices"
 	"strings"
 	"testing"
 
@@ -12,36 +14,88 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/ops"
 )
 
-func TestDeclareAddsHoldingQueuesOnRequest(t *testing.T) {
+// A holdingHost is a virtual host for a ladder of two levels, on a broker that can hold messages.
+type holdingHost struct{ eventsHost }
+
+func newHoldingHost(t *testing.T) holdingHost {
+	t.Helper()
+	h := holdingHost{newEventsHost(t)}
+	brokertest.UseHolding(t, h.url)
+	return h
+}
+
+func (h holdingHost) queues() []string {
+	h.t.Helper()
+	all, err := h.broker.Queues(h.t.Context(), h.vhost)
+	require.NoError(h.t, err)
+	return all
+}
+
+func (h holdingHost) shortDelays(flags string) ops.HoldingReason {
+	h.t.Helper()
+	var report ops.Report
+	require.NoError(h.t, json.Unmarshal([]byte(h.do("-o json inspect "+flags).out), &report))
+	return report.ShortDelays.Reason
+}
+
+func (h holdingHost) addUser(tags, configure, write, read string) string {
+	h.t.Helper()
+	user := rand.Text()
+	require.NoError(h.t, h.broker.AddTaggedUser(h.t.Context(), user, "secret", tags, h.vhost, configure, write, read))
+	h.t.Cleanup(func() { assert.NoError(h.t, h.broker.DeleteUser(context.Background(), user)) })
+	return user
+}
+
+func TestDeclareAddsHoldingQueuesByDefault(t *testing.T) {
 	t.Parallel()
-	flags, address := at(t)
-	do := func(line string) string {
-		t.Helper()
-		r := command(t, slices.Concat(flags, strings.Fields(line))...)
-		require.Equal(t, 0, r.code, r.out+r.err)
-		return r.out + r.err
-	}
-	lookUp := func(name string) error {
-		_, err := channel(t, address).QueueDeclarePassive("ladder.5x100ms."+name, true, false, false, false, nil)
-		return err
-	}
-	brokertest.UseLevels(t, address)
-	assert.Contains(t, do("declare --max-holding-delay 1m"), "older than RabbitMQ 4.4")
+	h := newHoldingHost(t)
+	canary := "canary --max-delay 100ms --tolerance " + limit.String()
+	brokertest.UseLevels(t, h.url)
+	assert.Empty(t, h.do("declare").err)
+	assert.Contains(t, h.do("declare --max-holding-delay 1m").err, "older than RabbitMQ 4.4")
+	assert.Contains(t, h.do("inspect").out, "short delays use the levels: the broker is older")
+	levels := h.queues()
 
-	brokertest.UseHolding(t, address)
-	assert.NotContains(t, do("declare"), "holding")
-	do("verify")
-	assert.Regexp(t, `holding +skipped +.*--max-holding-delay`, do("canary --max-delay 100ms --tolerance "+limit.String()))
-	require.ErrorContains(t, lookUp("hold-0"), "NOT_FOUND")
-	require.ErrorContains(t, lookUp("hold-echo"), "NOT_FOUND")
+	brokertest.UseHolding(t, h.url)
+	assert.Empty(t, h.do("declare --max-holding-delay off").err)
+	assert.Equal(t, ops.HoldingNotDeclared, h.shortDelays(""))
+	assert.Equal(t, ops.HoldingNotDeclared, h.shortDelays("--management-url="))
+	assert.ElementsMatch(t, levels, h.queues())
+	r := h.do(canary)
+	assert.Regexp(t, `holding +skipped +they are not declared`, r.out)
+	assert.NotContains(t, r.err, "WARN")
 
-	assert.NotContains(t, do("declare --max-holding-delay 1m"), "WARN")
-	do("declare")
-	require.NoError(t, lookUp("hold-0"))
-	require.NoError(t, lookUp("hold-echo"))
-	do("verify")
+	assert.Empty(t, h.do("declare").err)
+	assert.Subset(t, h.queues(), []string{"ladder.2x100ms.hold-7", "ladder.2x100ms.hold-echo"})
+	assert.Equal(t, ops.HoldingAvailable, h.shortDelays(""))
+	h.do("verify")
+}
+
+func TestDeclareDoesWithoutRefusedHoldingQueues(t *testing.T) {
+	t.Parallel()
+	t.Run("limit", func(t *testing.T) {
+		t.Parallel()
+		h := newHoldingHost(t)
+		const needed = 10 // the subscriber, the ladder's 3, the consumer's 3, the exchange's 2, the journal
+		require.NoError(t, h.broker.LimitQueues(t.Context(), h.vhost, needed+3))
+		assert.Empty(t, h.do("declare --consumer mailer --exchange shop.events --journal").err)
+		assert.Len(t, h.queues(), needed, "the queues that fitted must not use up the limit")
+		assert.Equal(t, ops.HoldingQueueLimit, h.shortDelays(""))
+		assert.Contains(t, h.run("declare --max-holding-delay 1m").err, "queue limit")
+	})
+	t.Run("permission", func(t *testing.T) {
+		t.Parallel()
+		h := newHoldingHost(t)
+		const pattern = `^ladder\.2x100ms\.(?!hold-)`
+		h.url = h.broker.UserURL(h.addUser("", pattern, pattern, pattern), "secret", h.vhost)
+		assert.Empty(t, h.do("declare").err)
+		assert.Len(t, h.queues(), 4)
+		assert.Regexp(t, `holding +skipped`, h.do("canary --max-delay 100ms --tolerance "+limit.String()).out)
+		assert.Contains(t, h.run("declare --max-holding-delay 1m").err, "ACCESS_REFUSED")
+	})
 }
 
 func TestDefinitionsIncludeHoldingQueuesOnRequest(t *testing.T) {

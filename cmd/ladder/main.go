@@ -56,7 +56,7 @@ type commandLine struct {
 
 	Declare declareCommand `cmd:"" group:"Setup and test" help:"Declare the ladder. Adds only missing objects."`
 	Verify  verifyCommand  `cmd:"" group:"Setup and test" help:"Check the ladder during a deployment. Prints problems and notes."`
-	Canary  canaryCommand  `cmd:"" group:"Setup and test" summary:"Test the ladder with messages, in about half a minute." help:"Test the levels, entry queues and parking with messages, in about half a minute. With --max-holding-delay, test the holding queues too."`
+	Canary  canaryCommand  `cmd:"" group:"Setup and test" summary:"Test the ladder with messages, in about half a minute." help:"Test the levels, entry queues and parking with messages, in about half a minute. On RabbitMQ 4.4, test the holding queues too, if they exist."`
 	Publish publishCommand `cmd:"" group:"Setup and test" help:"Publish a message with a delay."`
 	Explain explainCommand `cmd:"" group:"Setup and test" help:"Show which levels a delay goes through. Needs no broker."`
 	Bind    bindCommand    `cmd:"" group:"Setup and test" help:"Bind a queue to destinations."`

@@ -71,6 +71,19 @@ func (c *Client) Connections(ctx context.Context, vhost, user string) (names []s
 	return names, err
 }
 
+// QueueLimit returns a virtual host's limit of queues, and whether it has one.
+func (c *Client) QueueLimit(ctx context.Context, vhost string) (limit int, isLimited bool, err error) {
+	type limits struct {
+		Value map[string]int `json:"value"`
+	}
+	all, err := get[[]limits](ctx, c, "/api/vhost-limits/"+url.PathEscape(vhost), needsManagement)
+	if err != nil || len(all) == 0 {
+		return 0, false, err
+	}
+	limit, isSet := all[0].Value["max-queues"]
+	return limit, isSet && limit >= 0, nil
+}
+
 // An Alarm says that a node is low on a resource, such as "memory" or "disk space".
 type Alarm struct {
 	Node     string `json:"node"`

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/holding"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
@@ -25,6 +27,41 @@ type Holding struct {
 	Queues      []string        // the holding queues that exist
 	Blocked     []string        // the holding queues whose ready messages did not drain
 	HasConsumer map[string]bool // by queue
+	// Supported is true if the ladder and the broker's version allow holding queues.
+	Supported bool
+	// FoundMissing is true if AMQP has shown that a holding queue does not exist.
+	FoundMissing bool
+	QueueLimit   *QueueLimit // nil if there is none, or if it is unknown
+}
+
+// A QueueLimit is a virtual host's limit of queues.
+type QueueLimit struct {
+	Max  int
+	Used int
+	// Needed is the number of further queues that holding needs: the missing ones, and the temporary
+	// queue of a publisher's test.
+	Needed int
+}
+
+// ReadQueueLimit sets s.Holding.QueueLimit. It ignores failed requests, because the limit only
+// explains why holding queues are not in use.
+func ReadQueueLimit(ctx context.Context, client *broker.Client, s *Snapshot) {
+	if !s.UsedAPI || !s.Holding.Supported {
+		return
+	}
+	ctx, cancel := deadline.Within(ctx, stepTimeout(ctx, client))
+	defer cancel()
+	limit, isLimited, err := client.Management.QueueLimit(ctx, client.VHost)
+	if err != nil || !isLimited {
+		return
+	}
+	existing, err := client.Management.Names(ctx, "queues", client.VHost, regexp.MustCompile("^"))
+	if err != nil {
+		return
+	}
+	exists := func(name string) bool { return slices.Contains(existing, name) }
+	missing := slices.DeleteFunc(broker.QueueNames(client.Ladder.Holding()), exists)
+	s.Holding.QueueLimit = &QueueLimit{Max: limit, Used: len(existing), Needed: len(missing) + 1}
 }
 
 // holdingTopology returns the holding queues with their exchanges and bindings. It omits the
@@ -86,7 +123,9 @@ func countHoldingQueues(ctx context.Context, client *broker.Client, sess *sessio
 		case errors.Is(err, broker.ErrUncounted):
 		case !ok || ctx.Err() != nil:
 			return nil, broker.WrapError(ctx, "look into queue "+name, err)
-		case refused.Code != amqp.NotFound && s.Ladders.hasListing:
+		case refused.Code == amqp.NotFound:
+			s.Holding.FoundMissing = true
+		case s.Ladders.hasListing:
 			s.Unchecked = append(s.Unchecked, "the depth of queue "+name+": "+refused.Reason)
 		}
 	}

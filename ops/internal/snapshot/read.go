@@ -11,6 +11,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/deadline"
+	"github.com/rabbitladder/ladder/internal/holding"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/session"
@@ -40,6 +41,7 @@ func Read(ctx context.Context, client *broker.Client) (*Snapshot, error) {
 			s.Broker.Version = sess.Version()
 		}
 		s.Broker.Cluster = cmp.Or(s.Broker.Cluster, sess.Cluster())
+		s.Holding.Supported = holding.Supported(client.Ladder, sess)
 		return readFromAMQP(ctx, client, sess, s)
 	})
 	onlyAMQPAnswered := len(s.Depths.Ready) > 0 && !s.UsedAPI

@@ -136,10 +136,12 @@ func TestFaultCanaryTestsHoldingQueues(t *testing.T) {
 func TestDeclareRebindsOnlyExistingHoldingQueues(t *testing.T) {
 	t.Parallel()
 	s := deployedWithHolding(t, fixture.Slow())
-	plain, err := ladder.New(fixture.Slow())
+	config := fixture.Slow()
+	config.MaxHoldingDelay = -1
+	off, err := ladder.New(config)
 	require.NoError(t, err)
 	inOrder(deleteQueue("PREFIX.hold-7"), unbind("PREFIX.hold-2", "PREFIX.hold-2", "#"))(s)
-	require.NoError(t, s.operator.For(plain).Declare(fixture.Unhurried(t)))
+	require.NoError(t, s.operator.For(off).Declare(fixture.Unhurried(t)))
 	report := s.inspect()
 	assert.Len(t, report.Holding, 7)
 	require.Len(t, report.Notes, 1)

@@ -110,7 +110,7 @@ func TestInspectChecksHoldingObjects(t *testing.T) {
 	assert.Zero(t, report.Waiting)
 	require.Len(t, report.Notes, 1)
 	assert.Contains(t, report.Notes[0], "3 of the holding queues")
-	assert.Contains(t, report.Notes[0], "declare` with --max-holding-delay")
+	assert.Contains(t, report.Notes[0], "declare`.")
 
 	for _, c := range []struct {
 		key      string
