@@ -130,6 +130,10 @@ const (
 	// HoldingOrphaned is a ladder or a [Sibling] that was removed except for holding queues that
 	// still have messages. It is reported instead of [LadderMissing] or [OtherGeometry].
 	HoldingOrphaned Code = "holding-orphaned"
+	// TopicPermissionBypassed is a user whose topic permissions restrict publishing to the ladder,
+	// but who may write to a holding exchange without that restriction. Only [Operator.Verify] looks
+	// for it, and needs the tag administrator. Before RabbitMQ 4.4, it is only a note.
+	TopicPermissionBypassed Code = "topic-permission-bypassed"
 	// ParkingNotEmpty is a parking queue with messages.
 	ParkingNotEmpty Code = "parking-not-empty"
 	// FailedNotEmpty is a failed queue with messages.

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"math"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -13,6 +14,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/shelltest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -96,6 +98,34 @@ func TestDeclareDoesWithoutRefusedHoldingQueues(t *testing.T) {
 		assert.Regexp(t, `holding +skipped`, h.do("canary --max-delay 100ms --tolerance "+limit.String()).out)
 		assert.Contains(t, h.run("declare --max-holding-delay 1m").err, "ACCESS_REFUSED")
 	})
+}
+
+func TestVerifyReportsBypassedTopicPermissions(t *testing.T) {
+	t.Parallel()
+	h := newHoldingHost(t)
+	h.do("declare --max-holding-delay off")
+	user := h.addUser("monitoring", ".*", ".*", ".*")
+	require.NoError(t, h.broker.PermitTopics(t.Context(), user, h.vhost, "ladder.2x100ms.level-00", "news$", ".*"))
+	r := h.run("-o json verify")
+	require.Equal(t, exitNegative, r.code, r.out+r.err)
+	var report ops.Report
+	require.NoError(t, json.Unmarshal([]byte(r.out), &report))
+	require.Len(t, report.Findings, 1)
+	require.Equal(t, ops.TopicPermissionBypassed, report.Findings[0].Code)
+
+	api, err := url.Parse(h.broker.ManagementURL())
+	require.NoError(t, err)
+	api.User = url.UserPassword(user, "secret")
+	assert.Contains(t, h.do("-o json verify --management-url", api.String()).out, "whether holding queues bypass topic permissions")
+
+	// The remedy satisfies both the broker and the check.
+	words := shelltest.Words(t, strings.Split(report.Findings[0].Remedy, "`")[1])
+	patterns := words[len(words)-3:]
+	require.NoError(t, h.broker.AddUser(t.Context(), user, "secret", h.vhost, patterns[0], patterns[1], patterns[2]))
+	assert.Empty(t, h.do("verify").out)
+	h.url = h.broker.UserURL(user, "secret", h.vhost)
+	h.do("declare")
+	assert.Contains(t, h.run("declare --max-holding-delay 1m").err, "ACCESS_REFUSED")
 }
 
 func TestDefinitionsIncludeHoldingQueuesOnRequest(t *testing.T) {

@@ -41,6 +41,7 @@ type Snapshot struct {
 	Ladders      Ladders
 	Leftovers    Leftovers
 	Journal      Journal
+	Permissions  Permissions
 
 	DeadLetterRoutes  DeadLetterRoutes
 	DeadLetterTargets DeadLetterTargets
