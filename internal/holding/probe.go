@@ -43,11 +43,7 @@ func (l *Objects) probe(ctx context.Context, s *session.Session, mustDeclare boo
 	if !mustDeclare {
 		return s.DoBestEffort(ctx, func(ch *amqp.Channel) error { return l.sendEcho(ctx, ch) })
 	}
-	err := s.PipelineBestEffort(ctx, declare.QueueExistsRequest(l.EchoQueue))
-	if errors.Is(session.Explain(err), session.ErrMissing) {
-		err = s.DoBestEffort(ctx, func(ch *amqp.Channel) error { return l.checkRoom(ctx, ch) })
-	}
-	if err != nil {
+	if err := l.CheckRoom(ctx, s); err != nil {
 		return err
 	}
 	return s.DoBestEffort(ctx, func(ch *amqp.Channel) error {
@@ -61,20 +57,30 @@ func (l *Objects) probe(ctx context.Context, s *session.Session, mustDeclare boo
 	})
 }
 
-// checkRoom returns an error unless the broker allows all the queues, and the temporary one of an
-// echo. A part of the queues would be useless, and would use up a limit that the user's queues need.
-// AMQP can't read the limit, so checkRoom declares as many temporary queues, and deletes them.
-func (l *Objects) checkRoom(ctx context.Context, ch *amqp.Channel) error {
-	var declarations, deletions []declare.Step
-	for range l.Queues + 1 {
-		queue := l.temporaryQueue(rand.Text())
-		declarations = append(declarations, declareTemporary(ch, queue))
-		deletions = append(deletions, declare.NewStep("delete queue "+queue, func() error {
-			_, err := ch.QueueDelete(queue, false, false, false)
-			return err
-		}))
+// CheckRoom returns an error unless the queues were declared before, or the broker allows them all,
+// and also the temporary one of an echo. A part of the queues would be useless, and would use up a
+// limit that the user's queues need. AMQP can't read the limit, so CheckRoom declares as many
+// temporary queues. The session must have a connection of its own, which the broker may close.
+func (l *Objects) CheckRoom(ctx context.Context, s *session.Session) error {
+	err := session.Explain(s.PipelineBestEffort(ctx, declare.QueueExistsRequest(l.EchoQueue)))
+	if !errors.Is(err, session.ErrMissing) {
+		return err
 	}
-	return declare.RunToEnd(ctx, append(declarations, deletions...))
+	return s.DoBestEffort(ctx, func(ch *amqp.Channel) error {
+		var declarations, deletions []declare.Step
+		for range l.Queues + 1 {
+			queue := l.temporaryQueue(rand.Text())
+			declarations = append(declarations, declareTemporary(ch, queue))
+			deletions = append(deletions, deleteTemporary(ch, queue))
+		}
+		return declare.RunToEnd(ctx, append(declarations, deletions...))
+	})
+}
+
+// IsLastingRefusal reports whether err comes from a permission, a limit or a ban on classic queues.
+func IsLastingRefusal(err error) bool {
+	err = session.Explain(err)
+	return errors.Is(err, session.ErrAccessRefused) || errors.Is(err, session.ErrQueueLimit) || session.BreaksSession(err)
 }
 
 func (l *Objects) temporaryQueue(key string) string {
@@ -85,6 +91,13 @@ func declareTemporary(ch *amqp.Channel, queue string) declare.Step {
 	return declare.NewStep("declare queue "+queue, func() error {
 		arguments := amqp.Table{"x-queue-type": "classic", "x-expires": time.Minute.Milliseconds()}
 		_, err := ch.QueueDeclare(queue, false, true, true, false, arguments)
+		return err
+	})
+}
+
+func deleteTemporary(ch *amqp.Channel, queue string) declare.Step {
+	return declare.NewStep("delete queue "+queue, func() error {
+		_, err := ch.QueueDelete(queue, false, false, false)
 		return err
 	})
 }
