@@ -175,3 +175,27 @@ func TestForgedOriginalsReplaceNoProperty(t *testing.T) {
 		assert.Equal(t, "order", d.Type)
 	}
 }
+
+func TestANativeDelayIsNotAge(t *testing.T) {
+	t.Parallel()
+	const header = "x-opt-delivery-time"
+	sent := time.Unix(1_700_000_000, 0)
+	due := sent.Add(time.Hour)
+	for name, c := range map[string]struct {
+		timestamp time.Time
+		headers   amqp.Table
+		want      time.Time
+	}{
+		"an integer":          {sent, amqp.Table{header: due.UnixMilli()}, due},
+		"a timestamp":         {sent, amqp.Table{header: due}, due},
+		"no Timestamp":        {time.Time{}, amqp.Table{header: due.UnixMilli()}, due},
+		"due when it is sent": {due, amqp.Table{header: sent.UnixMilli()}, due},
+		"a string":            {sent, amqp.Table{header: fmt.Sprint(due.UnixMilli())}, sent},
+		"a float":             {sent, amqp.Table{header: float64(due.UnixMilli())}, sent},
+		"seconds":             {time.Time{}, amqp.Table{header: due.Unix()}, time.Time{}},
+		"a held message":      {sent, amqp.Table{header: due.UnixMilli() + 1, ladder.HeaderNotBefore: due.UnixMilli()}, due},
+	} {
+		d := mustLadder(t, ladder.Config{}).ParseDelivery(amqp.Delivery{RoutingKey: "mailer", Timestamp: c.timestamp, Headers: c.headers})
+		assert.WithinDuration(t, c.want, d.FirstDue, 0, name)
+	}
+}
