@@ -312,7 +312,7 @@ func (p *replayer) explainUnroutable(err error, m wire.Republished) error {
 }
 
 // openPublisher opens a publisher that declares nothing. An unreachable broker is an error. The
-// publisher avoids holding queues, because messages in them could not be moved again.
+// publisher avoids holding queues, because the canary tests the levels with it.
 func (o *Operator) openPublisher(ctx context.Context) (*ladder.Publisher, error) {
 	p, err := ladder.NewPublisher(broker.Internals.WithoutHolding(o.client.Ladder), ladder.PublisherConfig{
 		Connection:      o.config.Connection,
