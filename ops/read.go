@@ -39,8 +39,13 @@ type Result struct {
 	// basic.get. A TTL or a length limit can also remove messages during the operation, and a wrong
 	// clock can make old messages look new.
 	Shared bool `json:"shared,omitempty"`
-	// Holding is how many messages are still in holding queues after [Operator.Move].
+	// Holding is how many messages a scan, a stop or a move could not reach in holding queues; see
+	// [ErrHolding]. It includes messages for other destinations that share such a queue.
 	Holding int `json:"holding,omitempty"`
+	// HoldingLastDue is when the last of these messages is due, or zero if that is unknown.
+	HoldingLastDue time.Time `json:"holding_last_due,omitzero"`
+	// HoldingUnknown is true if a holding queue could not be counted, so that Holding can be too low.
+	HoldingUnknown bool `json:"holding_unknown,omitempty"`
 	// KeptForUserID is how many of the messages in Kept stayed because of [ErrUserID].
 	KeptForUserID int `json:"kept_for_user_id,omitempty"`
 	// DroppedUserIDs is how many messages were republished without their UserId; see [DropUserIDs].

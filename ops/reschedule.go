@@ -14,6 +14,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/internal/holding"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops/internal/backpressure"
@@ -38,6 +39,7 @@ type rescheduler struct {
 	progress      func(Result)
 	publisher     *ladder.Publisher
 	holdingQueues []string       // only those that exist on the broker
+	brokerHolds   bool           // the broker is new enough to hold messages in them
 	usedLimit     *deliveryLimit // of a queue in which messages had to stay; can be nil
 	result        Result
 }
@@ -74,6 +76,7 @@ func (r *rescheduler) run(ctx context.Context, f func(*session.Session) error) (
 		err = errors.Join(err, closeErr)
 	}()
 	pass := func(s *session.Session) error {
+		r.brokerHolds = holding.Supported(r.from.client.Ladder, s)
 		// Make sure that the broker receives all acknowledgements.
 		defer session.Linger(context.WithoutCancel(ctx), s.Channel)
 		return f(s)

@@ -22,6 +22,8 @@ type ScanConfig struct {
 	DropUserIDs bool
 	// Progress is called after each batch. Defaults to none.
 	Progress func(Result)
+	// Scope says which holding queues can have a match. Defaults to all.
+	Scope Scope
 }
 
 // ErrOtherReader means that a scan has ended, because another client is reading the levels.
@@ -46,6 +48,10 @@ var ErrOtherReader = errors.New("ladder: another client is reading the levels, s
 // Result.Kept and Result.Errors have the messages that cannot be republished. They are put back
 // when their level has been read. f can get them twice, and does not get those with invalid routing
 // keys.
+//
+// A scan cannot read holding queues. If those in config.Scope have messages, or cannot be counted,
+// Result.Errors begins with [ErrHolding]. Where such queues exist, a scan takes at least 15 seconds,
+// because the broker's statistics can be that old.
 func (o *Operator) ScanDelayed(ctx context.Context, config ScanConfig, f func(Delayed)) (Result, error) {
 	if f == nil {
 		return Result{}, fmt.Errorf("%w: the function for the messages is nil", ladder.ErrInvalidConfig)
@@ -113,6 +119,7 @@ func (o *Operator) scanLevels(ctx context.Context, mode passMode, scan *levelSca
 	r.scan = scan
 	r.dropUserIDs = scan.DropUserIDs
 	r.limiter.Rate = o.replayRate
+	began := time.Now()
 	err = o.untilAlarm(ctx, func(ctx context.Context) error {
 		return r.run(ctx, func(s *session.Session) error {
 			if mode == stopping {
@@ -123,7 +130,7 @@ func (o *Operator) scanLevels(ctx context.Context, mode passMode, scan *levelSca
 		})
 	})
 	if err == nil {
-		r.result.Unseen = append(r.result.Unseen, o.unseenByScan(ctx)...)
+		r.reportUnreached(ctx, began)
 	}
 	return r.result, err
 }
@@ -197,19 +204,22 @@ func (o *Operator) untilAlarm(ctx context.Context, f func(context.Context) error
 	return err
 }
 
-func (o *Operator) unseenByScan(ctx context.Context) []string {
-	unseen := []string{"not seen: any messages that fell due before the scan reached them, or were sent while it ran"}
-	report, err := o.Survey(ctx)
+// reportUnreached says in the result which messages outside the levels a scan has not seen.
+func (r *rescheduler) reportUnreached(ctx context.Context, began time.Time) {
+	addUnseen := func(what string) { r.result.Unseen = append(r.result.Unseen, "not seen: "+what) }
+	addUnseen("any messages that fell due before the scan reached them, or were sent while it ran")
+	report, err := r.from.Survey(ctx)
 	if err != nil {
-		return append(unseen, "not seen: any messages that are stuck or in holding queues, which could not be counted: "+err.Error())
+		addUnseen("any messages that are stuck, which could not be counted: " + err.Error())
+	} else if report.Stuck > 0 {
+		addUnseen(humanize.Count(int(report.Stuck), "stuck message"))
 	}
-	if held, known := report.Held(); held > 0 {
-		unseen = append(unseen, "not seen: "+humanize.Count(int(held), "message")+" in holding queues")
-	} else if !known {
-		unseen = append(unseen, "not seen: any messages in holding queues")
+	if !r.brokerHolds && !showsHeldMessages(report) { // another node of the cluster can be newer
+		return
 	}
-	if report.Stuck > 0 {
-		unseen = append(unseen, "not seen: "+humanize.Count(int(report.Stuck), "stuck message"))
+	scope := r.scan.Scope
+	count := r.from.countHolding(ctx, scope.holdingQueues(r.from.client.Ladder, report), began, scope.DueSince)
+	if err := count.report(&r.result); err != nil {
+		r.result.addFirstError(err)
 	}
-	return unseen
 }

@@ -27,7 +27,9 @@ const scanRisks = `All waiting messages are published anew, each with the rest o
 
 const scanHelp = `This is a tool for incidents, and needs --management-url. It publishes all waiting messages anew, whatever the filter is. If it is
 killed or the broker fails, up to 200 can arrive twice. One Ctrl-C is safe. Messages from a publisher whose clock was behind become early. The broker needs
-disk space for the copies, and an alarm ends the command. Publishers and consumers can keep running.`
+disk space for the copies, and an alarm ends the command. Publishers and consumers can keep running.
+
+Messages in holding queues are out of reach. If some could match, the command says how many and when the last is due, and exits with 1.`
 
 // scanFlags are the flags of the commands that go through the levels.
 type scanFlags struct {
@@ -70,7 +72,7 @@ func (c *scanFlags) scan(
 	}
 	description := selection.describeForJournal(rate.appendRate()...)
 	o = o.With(flags.intent(description, c.Note)).Rate(optional.OrZero(c.Rate))
-	err = run(o, ops.ScanConfig{DropUserIDs: c.DropUserIDs})
+	err = run(o, ops.ScanConfig{DropUserIDs: c.DropUserIDs, Scope: selection.scope()})
 	scanned := err == nil || errors.Is(err, errNegative)
 	if len(c.Queue) > 0 && scanned {
 		printNotice(stdio.err, describeUnreachedBacklog(ctx, o, c.Queue[0]))
@@ -131,7 +133,7 @@ func (c *delayedScanCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 		return fmt.Errorf("%w: --most %d: must be at least 1", errUsage, limit)
 	}
 	write := func(out io.Writer, list iter.Seq[ops.Delayed]) error {
-		return printDelayed(out, flags, list, "No waiting message matches.")
+		return printDelayed(out, flags, list, "No message in the levels matches.")
 	}
 	if !c.isSet() && !c.All && !flags.wantsCSV() {
 		limit = math.MaxInt
@@ -161,6 +163,7 @@ func (c *delayedScanCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 	if err != nil {
 		return err
 	}
+	selection.mayBeHeld = leftHeldMessages(result)
 	fmt.Fprintf(stdio.err, "The scan has finished, and has found %s among %d that were waiting.\n", pluralize(found, "message"), result.Done+result.Kept)
 	reportOmittedRows(stdio.err, max(found-limit, 0), "more message")
 	lines := result.Unseen
@@ -169,6 +172,9 @@ func (c *delayedScanCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 	}
 	printFirstLines(stdio.err, lines)
 	selection.reportMisses(stdio.err, nil)
+	if leftHeldMessages(result) {
+		return errors.Join(errNegative, errReported)
+	}
 	return flags.failIfIncomplete(len(lines) > len(result.Unseen))
 }
 
@@ -202,6 +208,7 @@ func (c *delayedStopCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 		end := showScanProgress(stdio.err, &config)
 		result, err := o.StopDelayed(ctx, config, selection.matches)
 		end()
+		selection.mayBeHeld = leftHeldMessages(result)
 		selection.reportMisses(stdio.err, err)
 		selection.reportUnmatchedIDs(stdio.err, err)
 		reported := selection.withSearchErrors(result)
@@ -222,6 +229,10 @@ func adviseAfterStop(ctx context.Context, out io.Writer, o *ops.Operator, result
 		printProse(out, "A stop can miss messages that are retried meanwhile, so repeat it until it stops nothing.")
 	case len(result.Errors) == 0:
 		printProse(out, "The stop has finished without a match, so you need not repeat it. No stop can reach messages that are already due.")
+	}
+	if leftHeldMessages(result) {
+		printProse(out, "Held messages that match will still be delivered, and another stop can't reach them either. "+
+			"To keep them from a handler, pause its queue, and see \"Held messages\" in docs/operations.md.")
 	}
 }
 

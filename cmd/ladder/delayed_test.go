@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/ops"
@@ -77,6 +78,72 @@ func TestStopBesideAReplayFailsOnlyIfItStopsNothing(t *testing.T) {
 	assert.Equal(t, exitNegative, r.code)
 	assert.Regexp(t, `(?s)^stopped 0, kept 0\n.*`+warning, r.out)
 	assert.NotContains(t, r.err, "need not repeat")
+}
+
+// The message is too new for the statistics when the first stop begins.
+func TestFaultLongStopAndScanCountHeldMessages(t *testing.T) {
+	t.Parallel()
+	flags, address := at(t)
+	flags = append(flags, "--levels=1", "--unit=1h")
+	brokertest.UseHolding(t, address)
+	do := succeeding(t, flags)
+	do("declare --consumer mailer=reminder")
+	l, err := ladder.New(ladder.Config{Levels: 1, Unit: time.Hour})
+	require.NoError(t, err)
+	require.NoError(t, l.DeclareHolding(t.Context(), channel(t, address)))
+	require.NotEqual(t, l.HoldingQueue("reminder"), l.HoldingQueue("invoice"))
+	p := fixture.HoldingPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(address)})
+	require.NoError(t, p.PublishDelayed(t.Context(), "reminder", 10*time.Minute, amqp.Publishing{}))
+	incomplete := func(line string) ran {
+		r := command(t, slices.Concat(flags, strings.Fields(line))...)
+		assert.Equal(t, exitNegative, r.code, r.out+r.err)
+		assert.NotContains(t, r.err, "need not repeat")
+		assert.NotContains(t, r.err, "no message was found")
+		return r
+	}
+
+	assert.Contains(t, incomplete("delayed stop --yes --destination reminder").out, "found 1 message there")
+	assert.Contains(t, incomplete("delayed scan --yes").err, "found 1 message there")
+	r := incomplete("delayed stop --yes --all -o json")
+	assert.Regexp(t, `"holding": 1,`, r.out)
+	if brokertest.For(t).Broker.Holds() {
+		assert.Regexp(t, `"holding_last_due": "2`, r.out)
+	}
+	for _, filter := range []string{"--queue mailer", "--destination invoice"} {
+		assert.Contains(t, do("delayed stop --yes "+filter).err, "you need not repeat it")
+	}
+}
+
+func TestFiltersRuleOutHoldingQueues(t *testing.T) {
+	t.Parallel()
+	one := []string{"a"}
+	for _, c := range []struct {
+		selection delayedSelection
+		want      ops.Scope
+	}{
+		{delayedSelection{Search: one}, ops.Scope{}},
+		{delayedSelection{Destination: one}, ops.Scope{Destination: "a"}},
+		{delayedSelection{Exchange: one}, ops.Scope{ToExchange: "a"}},
+		{delayedSelection{Queue: one}, ops.Scope{OnlyRetries: true}},
+		{delayedSelection{ForKey: one}, ops.Scope{OnlyRetries: true}},
+		{delayedSelection{DueSince: []string{"2099-01-02"}}, ops.Scope{DueSince: time.Date(2099, 1, 2, 0, 0, 0, 0, time.Local)}},
+	} {
+		f, err := c.selection.filter()
+		require.NoError(t, err)
+		assert.Equal(t, c.want, f.scope())
+	}
+}
+
+func TestAdviceAfterAStopBesideHeldMessages(t *testing.T) {
+	t.Parallel()
+	for _, result := range []ops.Result{{Holding: 10}, {HoldingUnknown: true}} {
+		result.Errors = []error{ops.ErrHolding}
+		var out strings.Builder
+		adviseAfterStop(t.Context(), &out, nil, result, nil)
+		assert.Contains(t, out.String(), "will still be delivered")
+		assert.NotContains(t, out.String(), "need not repeat")
+	}
+	assert.Equal(t, exitNegative, exitCode(ops.ErrHolding))
 }
 
 func TestFaultLongRecipeForWrongRemindersSparesCorrectOnes(t *testing.T) {

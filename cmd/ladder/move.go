@@ -21,7 +21,8 @@ func (moveCommand) Help() string {
 and stop the publishers of this one. Messages stay here if no queue is bound to their destination in the other ladder. If you
 interrupt the command, no message is lost: run it again. Stopped messages are moved too, and stay stopped.
 
-Messages in holding queues cannot be moved. The command counts them and exits with 1: keep this ladder until it has delivered them.
+Messages in holding queues cannot be moved. The command says how many there are and when the last is due, and exits with 1: keep
+this ladder until then. It also exits with 1 if it cannot count them, as without --management-url.
 
 Examples:
   ladder --levels 26 --unit 500ms declare
@@ -58,7 +59,7 @@ func moveAll(ctx context.Context, from, to *ops.Operator, stdio streams, userIDs
 	show, end := startProgress(stdio.err, "moved")
 	defer end()
 	result, err := from.Move(ctx, to, func(r ops.Result) { show(r.Done) }, userIDs)
-	if notEmpty, ok := errors.AsType[*ladder.NotEmptyError](err); ok && result.Holding == 0 {
+	if notEmpty, ok := errors.AsType[*ladder.NotEmptyError](err); ok && !leftHeldMessages(result) {
 		err = notMovedError{notEmpty}
 	}
 	return result, err

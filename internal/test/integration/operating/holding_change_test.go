@@ -3,7 +3,6 @@ package operating_test
 import (
 	"regexp"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -44,10 +43,14 @@ func TestMoveWithoutTheAPINamesHoldingQueues(t *testing.T) {
 		from.putReadyWithKey(key, key, -time.Hour, 40*time.Minute)
 	}
 	result, err := from.newOperator(withoutAPI).Move(fixture.Unhurried(t), to.operator, nil)
-	require.NoError(t, err)
+	require.NoError(t, err, "this broker cannot hold messages")
 	assert.Equal(t, 2, result.Done)
-	assert.Contains(t, strings.Join(result.Unseen, "\n"), "messages in holding queues")
 	fixture.WaitForCount(t, to.url, to.ladder.Level(2), 2)
+
+	brokertest.UseHolding(t, from.url)
+	result, err = from.newOperator(withoutAPI).Move(fixture.Unhurried(t), to.operator, nil)
+	require.ErrorIs(t, err, ops.ErrHolding)
+	assert.True(t, result.HoldingUnknown)
 }
 
 // A unit has ten minutes, so a message would outlast the test if its key were taken for a delay.
@@ -81,7 +84,11 @@ func TestFaultMoveCountsHeldMessages(t *testing.T) {
 	var left *ladder.NotEmptyError
 	require.ErrorAs(t, err, &left)
 	assert.Equal(t, map[string]int{from.ladder.HoldingQueue(boundDestination): 1}, left.Messages)
-	assert.Equal(t, ops.Result{Holding: 1}, result)
+	require.ErrorIs(t, err, ops.ErrHolding)
+	assert.Equal(t, ops.Result{Holding: 1, HoldingLastDue: result.HoldingLastDue}, result)
+	if from.broker.Holds() {
+		assert.WithinDuration(t, time.Now().Add(time.Hour), result.HoldingLastDue, 5*time.Minute)
+	}
 }
 
 func TestFaultCanaryTestsHoldingQueues(t *testing.T) {
