@@ -13,6 +13,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/session"
+	"github.com/rabbitladder/ladder/internal/text/humanize"
 	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/reader"
@@ -206,6 +207,9 @@ type Scan struct {
 	// Skipped is how many of the messages that ScanFailed has read were left out, because nothing
 	// says that they have failed; see [Operator.ListFailed].
 	Skipped int
+	// Delayed is how many messages could not be read, because the queue holds them until the time in
+	// their header x-opt-delivery-time. It is some seconds old, and 0 without the management API.
+	Delayed int
 	// Shared is true if the scan may have missed messages; see Result.Shared. Read and Unread can
 	// then be too low.
 	Shared bool
@@ -214,6 +218,7 @@ type Scan struct {
 // scan calls f with the messages of a queue, and leaves them there.
 func (o *Operator) scan(ctx context.Context, queue string, opts readOptions, f func(amqp.Delivery) (more bool)) (result Scan, err error) {
 	var read Result
+	opts.onDelayed = func(n int) { result.Delayed = n }
 	err = o.readQueue(ctx, queue, opts, &read, func(r *reader.Reader) error {
 		r.ReadOnly = true
 		defer func() { result.Unread = max(r.Length()-result.Read, 0) }()
@@ -267,7 +272,7 @@ func listMessages[T any](ctx context.Context, o *Operator, queue string, limit i
 		o.client.Logger.WarnContext(ctx, "ladder: a list skipped messages, because nothing says that they have failed; see ops.Config.FailedQueues",
 			"ladder", o.client.Ladder.String(), "queue", queue, "messages", skipped)
 	}
-	if unlisted := seen.Unread + skipped; err == nil && opts.onCut != nil && unlisted > 0 {
+	if unlisted := seen.Unread + seen.Delayed + skipped; err == nil && opts.onCut != nil && unlisted > 0 {
 		opts.onCut(unlisted)
 	}
 	return all, err
@@ -286,10 +291,11 @@ func (o *Operator) readQueue(ctx context.Context, queue string, opts readOptions
 		if err := snapshot.CheckLongName(ctx, &o.client, s, queue); err != nil {
 			return false, err
 		}
-		limit, err := o.checkReadable(ctx, s, queue)
+		limit, delayed, err := o.checkReadable(ctx, s, queue)
 		if err != nil {
 			return false, err
 		}
+		reportDelayed(queue, delayed, opts, result)
 		if limit != nil && !opts.takesAll() {
 			// An empty queue has nothing to lose. It is not read, because a message could arrive.
 			if state, err := broker.Count(ctx, s, queue); err == nil && state.Messages+state.Consumers == 0 {
@@ -327,6 +333,21 @@ func (o *Operator) readQueue(ctx context.Context, queue string, opts readOptions
 		}
 		return back, o.explainReadError(ctx, queue, err)
 	})
+}
+
+// reportDelayed says that a reader cannot see n messages, which wait for their delivery time.
+func reportDelayed(queue string, n int, opts readOptions, result *Result) {
+	if n == 0 {
+		return
+	}
+	line := "not seen: " + humanize.Count(n, "message") + " that RabbitMQ delays in " + queue
+	result.Unseen = append(result.Unseen, line)
+	if opts.onUnseen != nil {
+		opts.onUnseen(line)
+	}
+	if opts.onDelayed != nil {
+		opts.onDelayed(n)
+	}
 }
 
 // isClassic reports whether a queue is known to be a classic one. It prefers the management API,

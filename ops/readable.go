@@ -8,6 +8,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
@@ -47,38 +48,39 @@ func (l *deliveryLimit) warn(result *Result) {
 	}
 }
 
-// checkReadable returns an error if a queue must not be read at all, and its delivery limit if any.
-func (o *Operator) checkReadable(ctx context.Context, conn *session.Session, queue string) (*deliveryLimit, error) {
+// checkReadable returns an error if a queue must not be read at all. Otherwise it returns the
+// queue's delivery limit, if any, and how many messages the queue hides until their delivery time.
+func (o *Operator) checkReadable(ctx context.Context, conn *session.Session, queue string) (limit *deliveryLimit, delayed int, err error) {
 	if o.client.Management == nil {
-		return nil, o.checkReadableWithoutAPI(conn, queue)
+		return nil, 0, o.checkReadableWithoutAPI(conn, queue)
 	}
 	s := &snapshot.Snapshot{Broker: snapshot.Broker{Version: conn.Version()}}
 	q, err := o.client.Management.Queue(ctx, o.client.VHost, queue)
 	notQuorum := err == nil && q.Type != string(ladder.Quorum)
 	switch {
 	case errors.Is(err, management.ErrNotFound) || notQuorum:
-		return nil, ctx.Err()
+		return nil, 0, ctx.Err()
 	case errors.Is(err, management.ErrRefused) && o.mayCountReads(conn, queue) && !o.config.AllowUnseenPolicies:
 		// Unlike an outage, a wrong password does not end, so lists would use up a limit in the end.
-		return nil, fmt.Errorf("ladder: only the management API shows %s: %w. %s", riskOfReading(queue), err, broker.AllowUnseenPoliciesHint)
+		return nil, 0, fmt.Errorf("ladder: only the management API shows %s: %w. %s", riskOfReading(queue), err, broker.AllowUnseenPoliciesHint)
 	case err != nil && !o.isCautious && broker.CanContinueWithoutAPI(ctx, err):
 		o.client.Logger.WarnContext(ctx, "ladder: could not check whether a policy hides or deletes messages that are put back, reading the queue anyway", "queue", queue, "error", err)
-		return nil, nil
+		return nil, 0, nil
 	case err != nil:
-		return nil, err
+		return nil, 0, err
 	}
 	_ = snapshot.ReadPolicies(ctx, &o.client, s) // on failure, q's effective policy definition is used
 	if version.Before(s.Broker.Version, 4, 3, 0) {
-		return deliveryLimitOf(s, q), ctx.Err()
+		return deliveryLimitOf(s, q), 0, ctx.Err()
 	}
 	if !s.DelaysRequeues(q) {
-		return nil, ctx.Err()
+		return nil, int(optional.OrZero(q.Delayed)), ctx.Err()
 	}
 	advice := `override its argument with a policy that sets this key to "disabled"`
 	for _, p := range s.PolicyValues(q, snapshot.DelayedRetryType) {
 		advice = excludeFrom(p)
 	}
-	return nil, fmt.Errorf("%w: %s has %s: %s, and try again", ErrDelayedRetry, queue, snapshot.DelayedRetryType, advice)
+	return nil, 0, fmt.Errorf("%w: %s has %s: %s, and try again", ErrDelayedRetry, queue, snapshot.DelayedRetryType, advice)
 }
 
 // checkReadableWithoutAPI returns an error if a read could count towards a delivery limit.

@@ -102,7 +102,7 @@ func (o *Operator) withReplayer(ctx context.Context, to *Operator, opts readOpti
 		err = errors.Join(err, publisherErr, limiterErr)
 	}()
 	err = f(p)
-	p.result.Unseen = p.limiter.Unchecked
+	p.result.Unseen = append(p.result.Unseen, p.limiter.Unchecked...)
 	return p.result, err
 }
 

@@ -187,7 +187,7 @@ const windowGracePeriod = 10 * time.Second
 
 // republishQueue republishes the messages of a queue, and puts back those that must stay.
 func (r *rescheduler) republishQueue(ctx context.Context, queue *reader.Level, level int) error {
-	limit, err := r.from.checkReadable(ctx, queue.Session, queue.Queue)
+	limit, _, err := r.from.checkReadable(ctx, queue.Session, queue.Queue)
 	if err != nil {
 		return err
 	}

@@ -102,7 +102,7 @@ func (l queueList[T]) runWith(filter filter, flags *ladderFlags, parsed *kong.Co
 	if wantsSummary && !seen.Shared && listed > 0 {
 		return l.summarize(listSummary{flags: flags, stdio: stdio, operator: o, seen: seen, listed: groups})
 	}
-	mayHaveMissedSome := seen.Shared && listed < limit
+	mayHaveMissedSome := (seen.Shared || seen.Delayed > 0) && listed < limit
 	return flags.failIfIncomplete(mayHaveMissedSome || seen.Skipped > 0 || filter.unsearchable.count > 0)
 }
 
@@ -114,6 +114,9 @@ func reportSkipped(out io.Writer, seen ops.Scan) {
 
 // reportScan says why a list may be incomplete, or else how many messages a search has found.
 func reportScan(out io.Writer, seen ops.Scan, searched bool, listed int) {
+	if seen.Delayed > 0 {
+		printNotice(out, "not seen: "+overview.DescribeDelayed(seen.Delayed)+".")
+	}
 	switch {
 	case seen.Shared:
 		printNotice(out, messagesNotFound+": try again later.")

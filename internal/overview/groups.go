@@ -203,3 +203,8 @@ func ScanGroups(ctx context.Context, o *ops.Operator, queue string, options ...o
 	}
 	return result, nil
 }
+
+// DescribeDelayed describes the messages in [ops.Scan].Delayed.
+func DescribeDelayed(n int) string {
+	return humanize.Count(n, "message") + " that RabbitMQ delays in the queue, out of reach until due"
+}

@@ -54,8 +54,8 @@ func New(report *ops.Report, d *Journal, stats map[string]ops.Backlog, onlyQueue
 		if q.Busy.Waiting > 0 {
 			o.Busy = append(o.Busy, DescribeBusyKeys(q.Queue, q.Busy, MaxNamedKeys))
 		}
-		if q.Unbound && length(q.ConsumerQueue)+optional.OrZero(q.Failed) > 0 {
-			o.Unbound = append(o.Unbound, q.Queue+" is not bound to the ladder, but has "+humanize.Count(int(length(q.ConsumerQueue)), "message")+
+		if messages := length(q.ConsumerQueue) + q.Delayed; q.Unbound && messages+optional.OrZero(q.Failed) > 0 {
+			o.Unbound = append(o.Unbound, q.Queue+" is not bound to the ladder, but has "+humanize.Count(int(messages), "message")+
 				", and "+humanize.Optional(q.Failed)+" in its failed queue. Bind it again, or empty and delete it.")
 		}
 		o.HasRetries = o.HasRetries || q.Retrying > 0

@@ -225,6 +225,8 @@ func (q Queue) urgency() []int64 {
 		return []int64{2, int64(q.Busy.Waiting)}
 	case q.Retrying > 0 || optional.OrZero(q.Failed) > 0:
 		return []int64{1, int64(q.Retrying) + optional.OrZero(q.Failed)}
+	case q.Delayed > 0:
+		return []int64{0, q.Delayed}
 	}
 	return nil
 }

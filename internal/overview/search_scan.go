@@ -159,6 +159,8 @@ func (q *queueScan) findGap(seen ops.Scan, err error) string {
 		return "some of its messages were not found, " + WhyNotFound
 	case seen.Unread > 0:
 		return describeUnread(seen)
+	case seen.Delayed > 0:
+		return "it has " + DescribeDelayed(seen.Delayed)
 	case int64(seen.Read) < q.expected:
 		return fmt.Sprintf("it had %s a moment ago, but showed %s. Another reader, a TTL or a length limit may have taken the rest.",
 			humanize.Count(int(q.expected), "message"), humanize.Number(seen.Read))
