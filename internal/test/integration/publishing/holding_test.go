@@ -167,10 +167,10 @@ func TestFaultLongBanOnClassicQueuesDisturbsNoPublisher(t *testing.T) {
 		t.Skip("this version of RabbitMQ may be unable to forbid classic queues")
 	}
 	broker, w := brokertest.Private(t), new(fixture.WatchedConnection)
+	url := broker.VHost(t) // its default type of queue is classic
 	require.NoError(t, broker.Eval(testwait.Context(t), "application:set_env(rabbit, classic_queues_enabled, false)."))
 	l, err := ladder.New(ladder.Config{Levels: 8})
 	require.NoError(t, err)
-	url := broker.VHost(t)
 	brokertest.UseHolding(t, url)
 	p := fixture.Connecting(t, l, w.Config(url, false))
 	require.ErrorContains(t, fixture.Internals.AwaitHolding(fixture.Unhurried(t), p), "INTERNAL_ERROR")
