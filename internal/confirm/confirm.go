@@ -144,8 +144,8 @@ type Peer struct {
 	// Generation numbers the successive connections of a Client, from 1. It is 0 for any other
 	// connection, such as a temporary one that retries a refused publish.
 	Generation uint64
-	// HasLargeBodies is true if this message or one in flight is so large that it could need many
-	// seconds on a slow line.
+	// HasLargeBodies is true if this message, or another that is being sent, is so large that it could
+	// need many seconds on a slow line.
 	HasLargeBodies bool
 }
 

@@ -26,6 +26,7 @@ type connection struct {
 	lastResponseAt atomic.Int64 // when the broker last answered, in nanoseconds since 1970
 	largeBytes     atomic.Int64 // the total size of the large bodies in flight; see largeBody
 	windowBytes    atomic.Int64 // the same for all bodies
+	largeSends     atomic.Int64 // the attempts with a large body, including those that wait for a slot
 	maxChannels    int
 	alarm          *alarmCheck // nil unless the previous connection has ended in an alarm
 
@@ -78,12 +79,16 @@ func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err 
 			return false, err
 		}
 	}
+	if len(m.Publishing.Body) >= largeBody { // count it before the next message of a batch begins
+		c.largeSends.Add(1)
+		defer c.largeSends.Add(-1)
+	}
 	peer := Peer{
 		User:           c.session.User,
 		Version:        c.session.Version(),
 		FrameSize:      c.session.FrameSize(),
 		Generation:     c.session.Generation,
-		HasLargeBodies: len(m.Publishing.Body) >= largeBody || c.largeBytes.Load() > 0,
+		HasLargeBodies: c.largeSends.Load() > 0,
 	}
 	if err := cmp.Or(m.Path.Fit(peer), c.limits.checkSize(m)); err != nil {
 		return false, err
