@@ -21,7 +21,6 @@ type Objects struct {
 	Passive  bool          // the Prober must not declare the ladder's objects
 	Quiet    bool          // the user has not asked for holding queues, and gets no warning
 	Delivery string        // the delivery exchange
-	Queues   int           // the number of queues that DeclareEcho and DeclareHolding declare
 
 	// The test messages wait in EchoQueue and return through EchoExchange. If their sender is gone,
 	// they end up in the queue LostEchoes.
@@ -29,6 +28,12 @@ type Objects struct {
 	// DeclareEcho returns the steps that declare the three objects above. DeclareHolding returns
 	// the steps that declare the holding queues.
 	DeclareEcho, DeclareHolding func(*amqp.Channel) []declare.Step
+
+	// Those two functions declare this many queues, and these exchanges. DeclareExchanges returns
+	// the steps that declare only the exchanges.
+	Queues           int
+	Exchanges        []string
+	DeclareExchanges func(*amqp.Channel) []declare.Step
 }
 
 // probe returns nil if the holding queues work. It declares them only after a successful echo,
@@ -57,30 +62,46 @@ func (l *Objects) probe(ctx context.Context, s *session.Session, mustDeclare boo
 	})
 }
 
-// CheckRoom returns an error unless the queues were declared before, or the broker allows them all,
-// and also the temporary one of an echo. A part of the queues would be useless, and would use up a
-// limit that the user's queues need. AMQP can't read the limit, so CheckRoom declares as many
-// temporary queues. The session must have a connection of its own, which the broker may close.
+// CheckRoom returns an error unless the objects were declared before, or the broker's limits allow
+// them all. A part of them would be useless, and would take room that the user's objects need. The
+// session must have a connection of its own, which the broker may close.
 func (l *Objects) CheckRoom(ctx context.Context, s *session.Session) error {
 	err := session.Explain(s.PipelineBestEffort(ctx, declare.QueueExistsRequest(l.EchoQueue)))
 	if !errors.Is(err, session.ErrMissing) {
 		return err
 	}
-	return s.DoBestEffort(ctx, func(ch *amqp.Channel) error {
-		var declarations, deletions []declare.Step
-		for range l.Queues + 1 {
-			queue := l.temporaryQueue(rand.Text())
-			declarations = append(declarations, declareTemporary(ch, queue))
-			deletions = append(deletions, deleteTemporary(ch, queue))
-		}
-		return declare.RunToEnd(ctx, append(declarations, deletions...))
-	})
+	if err := s.DoBestEffort(ctx, func(ch *amqp.Channel) error { return l.checkRoomForQueues(ctx, ch) }); err != nil {
+		return err
+	}
+	err = s.DoBestEffort(ctx, func(ch *amqp.Channel) error { return declare.RunToEnd(ctx, l.DeclareExchanges(ch)) })
+	if session.AtLimit(err) {
+		_ = s.PipelineBestEffort(ctx, l.deleteUnusedExchanges()...) // the limit's error matters more
+	}
+	return err
+}
+
+// checkRoomForQueues declares temporary queues, because AMQP can't read the limit, and because
+// deleting a new quorum queue can stop dead-lettering on its node. An echo needs one more queue.
+func (l *Objects) checkRoomForQueues(ctx context.Context, ch *amqp.Channel) error {
+	var declarations, deletions []declare.Step
+	for range l.Queues + 1 {
+		queue := l.temporaryQueue(rand.Text())
+		declarations = append(declarations, declareTemporary(ch, queue))
+		deletions = append(deletions, deleteTemporary(ch, queue))
+	}
+	return declare.RunToEnd(ctx, append(declarations, deletions...))
+}
+
+func (l *Objects) deleteUnusedExchanges() (requests []session.Request) {
+	for _, name := range l.Exchanges {
+		requests = append(requests, func(ch *amqp.Channel, noWait bool) error { return ch.ExchangeDelete(name, true, noWait) })
+	}
+	return requests
 }
 
 // IsLastingRefusal reports whether err comes from a permission, a limit or a ban on classic queues.
 func IsLastingRefusal(err error) bool {
-	err = session.Explain(err)
-	return errors.Is(err, session.ErrAccessRefused) || errors.Is(err, session.ErrQueueLimit) || session.BreaksSession(err)
+	return errors.Is(session.Explain(err), session.ErrAccessRefused) || session.AtLimit(err) || session.BreaksSession(err)
 }
 
 func (l *Objects) temporaryQueue(key string) string {

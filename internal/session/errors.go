@@ -36,6 +36,14 @@ func Explain(err error) error {
 	return err
 }
 
+// limitReachedPattern matches the broker's errors for its limits on queues, exchanges and
+// connections.
+var limitReachedPattern = regexp.MustCompile(`limit .*is reached`)
+
+// AtLimit reports whether the broker has refused a queue, an exchange or a connection because of a
+// limit on their number.
+func AtLimit(err error) bool { return err != nil && limitReachedPattern.MatchString(err.Error()) }
+
 // ErrQueueLimit is wrapped if the virtual host or the cluster may have no more queues.
 var ErrQueueLimit = errors.New("raise that limit or delete unused queues (a ladder needs one queue for each of its levels)")
 

@@ -160,6 +160,27 @@ func TestNothingIsHeldOrDeclaredWithoutRoomForAllQueues(t *testing.T) {
 	fixture.HoldingPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(url)})
 }
 
+func TestFaultLongNoHoldingExchangeStaysWithoutRoomForAll(t *testing.T) {
+	t.Parallel()
+	if version.Before(brokertest.For(t).Broker.Version(), 4, 3, 0) {
+		t.Skip("this version of RabbitMQ may have no limit on exchanges")
+	}
+	broker, l, ctx := brokertest.Private(t), fixture.MustLadder(t, brisk), fixture.Unhurried(t)
+	url := broker.VHost(t)
+	uri, err := amqp.ParseURI(url)
+	require.NoError(t, err)
+	brokertest.UseHolding(t, url)
+	fixture.Declare(t, l, url)
+	before, err := broker.Exchanges(ctx, uri.Vhost)
+	require.NoError(t, err)
+	require.NoError(t, broker.Eval(ctx, "application:set_env(rabbit, cluster_exchange_limit, rabbit_exchange:count() + 5)."))
+	p := fixture.Connecting(t, l, ladder.PublisherConfig{Connection: fixture.Patient(url)})
+	require.ErrorContains(t, fixture.Internals.AwaitHolding(ctx, p), "exchange limit")
+	after, err := broker.Exchanges(ctx, uri.Vhost)
+	require.NoError(t, err)
+	assert.ElementsMatch(t, before, after)
+}
+
 // The broker closes a connection that declares a classic queue, as a probe does.
 func TestFaultLongBanOnClassicQueuesDisturbsNoPublisher(t *testing.T) {
 	t.Parallel()
