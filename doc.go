@@ -58,7 +58,7 @@
 //
 // # Words
 //
-//   - The unit is the resolution of the levels, one second by default. Delays are rounded up to it.
+//   - The unit is the resolution of the levels, one second by default. They round delays up to it.
 //   - A level is a queue for one power of two, and the exchange in front of it.
 //   - A hop is the wait in one queue.
 //   - The horizon is the longest delay. A longer one is a [*DelayTooLongError].

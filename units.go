@@ -62,7 +62,7 @@ func (u *unitWarning) checkDelay(m *Message) {
 	subject := slog.String("destination", m.Destination)
 	delay := namedDuration{"delay", m.Delay}
 	u.check(subject, delay)
-	if u.ladder.config.MaxHoldingDelay <= 0 { // a user who asks for holding queues gets their warning
+	if u.ladder.config.MaxHoldingDelay <= 0 { // otherwise nothing is rounded, or the prober has warned
 		u.checkRounding(subject, delay)
 	}
 }

@@ -110,14 +110,14 @@ func (c *holdingCount) report(result *Result) error {
 	return fmt.Errorf("%w: %s there, and the last is due at %s", ErrHolding, found, roundedUp.Format(time.RFC3339))
 }
 
-// countHolding counts the messages in the given holding queues, once the statistics are at least as
-// new as the instant since. Meanwhile it also counts the messages that fall due during that wait.
+// countHolding waits until the statistics are newer than since, and counts the messages in the given
+// holding queues. The count includes messages that fall due during the wait.
 func (o *Operator) countHolding(ctx context.Context, queues []string, since, dueSince time.Time) (c holdingCount) {
 	if len(queues) == 0 {
 		return c
 	}
 	if o.client.Management == nil {
-		c.unknown = errors.New("that needs the management API")
+		c.unknown = errors.New("the management API is not configured")
 		return c
 	}
 	pattern := broker.AnyPrefix(mapSlice(queues, regexp.QuoteMeta)...) + "$"

@@ -41,7 +41,7 @@ func TestFaultLongMigrateWaitsForHoldingQueues(t *testing.T) {
 	r := migrate("--switched", "--yes")
 	require.Equal(t, 1, r.code, r.out+r.err)
 	assert.Equal(t, "moved 1, kept 0\n1 message left in holding queues\n", r.out)
-	assert.Contains(t, r.err, "found 1 message there: keep old.13x100ms and its bindings")
+	assert.Contains(t, r.err, "found 1 message there. Keep old.13x100ms and its bindings")
 	assert.Contains(t, r.err, "Run the same command again when its holding queues are empty.")
 
 	arrived := collect(t, address)

@@ -20,8 +20,8 @@ type alarmCheck struct {
 
 func newAlarmCheck() *alarmCheck { return &alarmCheck{done: make(chan struct{})} }
 
-// mayLeaveAlarm reports whether the next connection can begin in an alarm that this one knows of.
-func (c *connection) mayLeaveAlarm() bool {
+// endedInAlarm reports whether an alarm may still be active when the next connection opens.
+func (c *connection) endedInAlarm() bool {
 	isUnchecked := c.alarm != nil && !isClosed(c.alarm.done)
 	return isUnchecked || c.session.EndedBlocked()
 }

@@ -88,7 +88,7 @@ func (c *Client) connectionFor(s *session.Session) *connection {
 		return c.current
 	}
 	fresh := newConnection(s, c.config)
-	if c.current != nil && c.current.mayLeaveAlarm() {
+	if c.current != nil && c.current.endedInAlarm() {
 		fresh.alarm = newAlarmCheck()
 	}
 	// s may be an old session that has ended. Keep c.current if its session is newer.
