@@ -55,7 +55,7 @@ func TestReplayAndVerifyNeedTheAPI(t *testing.T) {
 
 func TestReadingNeedsTheAPIBefore43(t *testing.T) {
 	t.Parallel()
-	s := withOneFailed(t, "--queue-type=quorum")
+	s := withOneFailed(t, "--queue-type=quorum", "--max-holding-delay=off") // only the API counts held messages
 	isSafe := version.NackSkipsDeliveryLimit(brokertest.For(t).Broker.Version())
 	s.do("declare --name other")
 	for _, line := range []string{

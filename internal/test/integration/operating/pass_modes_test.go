@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -146,7 +147,9 @@ func TestPassHandlesEachKindOfMessage(t *testing.T) {
 			require.NoError(t, err)
 			assert.Equal(t, want.done, result.Done)
 			assert.Equal(t, want.kept, result.Kept)
-			assert.Len(t, result.Errors, want.errors)
+			// A scan also reports the ready message, if the statistics show it already.
+			isAboutHolding := func(err error) bool { return errors.Is(err, ops.ErrHolding) }
+			assert.Len(t, slices.DeleteFunc(result.Errors, isAboutHolding), want.errors)
 			assert.Equal(t, want.shown, p.shown)
 			s.assertIDs(level, want.level)
 			s.assertIDs(s.ladder.HoldingQueue(boundDestination), want.holding)
