@@ -85,10 +85,14 @@ func TestFaultRoundTripsHardlyGrowWithTheQueues(t *testing.T) {
 		t.Logf("%s: %+v", line, last)
 		return last
 	}
+	forHolding := 0 // the requests for the holding queues and their bindings
+	if broker.Holds() {
+		forHolding = 20
+	}
 	few := map[string]cost{
-		"status":    awaitCost("status", cost{roundTrips: 130, requests: 100, channels: 25}),
-		"verify":    awaitCost("verify", cost{roundTrips: 70, requests: 50, channels: 6}),
-		"find ada@": awaitCost("find ada@", cost{roundTrips: 110, requests: 60, channels: 16}),
+		"status":    awaitCost("status", cost{roundTrips: 130, requests: 100 + forHolding, channels: 25}),
+		"verify":    awaitCost("verify", cost{roundTrips: 70, requests: 50 + forHolding, channels: 6}),
+		"find ada@": awaitCost("find ada@", cost{roundTrips: 110, requests: 60 + forHolding, channels: 16}),
 	}
 
 	// While a longer listing is under way, the journal's round trips can add to the chain. Asking for

@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 )
 
 // bystanderName is the name of the bystander's queue, and of the destination that only it has.
@@ -35,6 +36,9 @@ func (r *run) startBystander(ctx context.Context) (err error) {
 	}
 	for _, kind := range serviceEvents {
 		config.Destinations = append(config.Destinations, string(kind))
+	}
+	if r.hasScans() { // the bystander's publisher fills the levels for them
+		l = fixture.Internals.WithoutHolding(l)
 	}
 	if b.publisher, err = ladder.NewPublisher(l, ladder.PublisherConfig{Connection: config.Connection}); err != nil {
 		return err

@@ -38,7 +38,7 @@ func TestFaultLostEchoesWithoutALeader(t *testing.T) {
 }
 
 // The broker closes the connection that purges a stream, each time.
-func TestFaultHarmfulEchoEndsOneConnection(t *testing.T) {
+func TestFaultHarmfulEchoEndsOnlyItsOwnConnection(t *testing.T) {
 	t.Parallel()
 	const lost = "ladder.4x10m.echo.lost"
 	s, w := deployedWithHolding(t, fixture.Slow()), new(fixture.WatchedConnection)
@@ -52,14 +52,10 @@ func TestFaultHarmfulEchoEndsOneConnection(t *testing.T) {
 	}
 	fixture.WaitForCount(t, s.url, lost, 40)
 	p := fixture.Connecting(t, s.ladder, w.Config(s.url, true))
-	s.until("it has connected again", func() bool {
-		_, names := w.Seen()
-		return len(names) >= 3
-	})
 	require.ErrorContains(t, fixture.Internals.AwaitHolding(testwait.Context(t), p), "purge queue "+lost)
 	assert.False(t, w.Publish(t, p, time.Hour).Held)
 	_, names := w.Seen()
-	assert.Equal(t, []string{"up", "lost", "up"}, names)
+	assert.Equal(t, []string{"up"}, names)
 	assert.Equal(t, 1, w.Fallbacks())
 }
 
