@@ -12,7 +12,10 @@ services:
     restart: unless-stopped
     stop_grace_period: 1m
     mem_limit: 1g # Change it together with the watermark in rabbitmq.conf.
-    environment: # RabbitMQ creates this administrator at its first start, and ignores later changes.
+    environment:
+      # Erlang returns freed memory at once. Otherwise a queue with many held messages causes memory alarms.
+      RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS: +MMmcs 0
+      # RabbitMQ creates this administrator at its first start, and ignores later changes.
       RABBITMQ_DEFAULT_USER: admin
       RABBITMQ_DEFAULT_PASS: ${RABBITMQ_PASSWORD:?set it in the file .env}
     ports: # Set up TLS before you open these ports to other machines.
