@@ -15,13 +15,14 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/consume"
 	"github.com/rabbitladder/ladder/internal/journal"
+	"github.com/rabbitladder/ladder/internal/poison"
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
 // deferMessages defers n messages of a key, as a consumer does if the key has no handler to spare.
 func (w *recordedWorker) deferMessages(key string, n int, delay time.Duration) {
 	for range n {
-		m := w.Receive(&amqp.Delivery{Acknowledger: new(Delivery).clone().Acknowledger, RoutingKey: "work", Body: []byte(key)})
+		m := w.Receive(&amqp.Delivery{Acknowledger: new(Delivery).clone().Acknowledger, RoutingKey: "work", Body: []byte(key)}, poison.Suspicion{})
 		m.Key()
 		m.Defer(consume.Lifetimes{Sending: w.t.Context()}, delay, true)
 	}
@@ -98,7 +99,7 @@ func TestHeldKeyIsNotBusy(t *testing.T) {
 func TestPauseMakesNoKeyBusy(t *testing.T) {
 	t.Parallel()
 	log, notes := recordBusyKeys(t, func(w *recordedWorker) {
-		m := w.Receive(&amqp.Delivery{Acknowledger: new(Delivery).clone().Acknowledger, RoutingKey: "work"})
+		m := w.Receive(&amqp.Delivery{Acknowledger: new(Delivery).clone().Acknowledger, RoutingKey: "work"}, poison.Suspicion{})
 		m.Key()
 		m.Defer(consume.Lifetimes{Sending: w.t.Context()}, time.Minute, false)
 		require.Contains(t, w.republished, wire.HeaderDeferred)

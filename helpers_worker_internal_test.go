@@ -14,6 +14,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/confirm"
 	"github.com/rabbitladder/ladder/internal/consume"
+	"github.com/rabbitladder/ladder/internal/poison"
 	"github.com/rabbitladder/ladder/internal/table"
 	"github.com/rabbitladder/ladder/internal/wire"
 )
@@ -80,14 +81,14 @@ func (r *deliveryTrial) handle(raw amqp.Delivery) {
 
 func (r *deliveryTrial) deferForKey(raw amqp.Delivery) {
 	raw.Acknowledger = &r.settled
-	r.worker.Receive(&raw).Defer(r.lifetimes(), time.Minute, true)
+	r.worker.Receive(&raw, poison.Suspicion{}).Defer(r.lifetimes(), time.Minute, true)
 	r.requireAcknowledged()
 }
 
 // moveToBack accepts a requeue, because the message has not failed, and is handled later.
 func (r *deliveryTrial) moveToBack(raw amqp.Delivery) {
 	raw.Acknowledger = &r.settled
-	r.worker.Receive(&raw).MoveToBack(r.lifetimes())
+	r.worker.Receive(&raw, poison.Suspicion{}).MoveToBack(r.lifetimes())
 	if r.settled == (settlementCounter{requeues: 1}) {
 		require.Empty(r.t, r.sender.stored)
 	} else {

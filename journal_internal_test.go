@@ -177,8 +177,8 @@ func TestFailuresNameTheirKey(t *testing.T) {
 			postponed := w.deliver(key, retry, RetryAfter(time.Second))
 			failed := w.deliver(key, postponed, Permanent(errors.New("timeout")))
 			for _, headers := range []amqp.Table{retry, postponed, failed} {
-				f := parseFailure(headers)
-				assert.Equal(t, Failure{Queue: "work", Reason: "timeout", Key: want, HasKey: true, First: f.First, Last: f.Last}, *f)
+				f := readHistory(headers, "").failure
+				assert.Equal(t, Failure{Queue: "work", Reason: "timeout", Key: want, HasKey: true, First: f.First, Last: f.Last}, f)
 			}
 			w.deliver(key, retry, nil)
 			tooOld := w.deliver(key, amqp.Table{HeaderNotBefore: time.Now().Add(-2 * time.Hour).UnixMilli()}, nil)

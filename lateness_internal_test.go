@@ -14,6 +14,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/consume"
 	"github.com/rabbitladder/ladder/internal/journal"
+	"github.com/rabbitladder/ladder/internal/poison"
 )
 
 // A latenessTrial takes one message of the customer key "acme" through a worker, step by step.
@@ -45,7 +46,7 @@ func (m *latenessTrial) arrive(headers amqp.Table) {
 
 // deferFor defers the message, and waits until it is back.
 func (m *latenessTrial) deferFor(delay time.Duration) {
-	received := m.Receive(&m.message)
+	received := m.Receive(&m.message, poison.Suspicion{})
 	received.Key()
 	received.Defer(consume.Lifetimes{Sending: m.t.Context()}, delay, true)
 	m.arrive(m.republished)
@@ -61,7 +62,7 @@ func (m *latenessTrial) deferWhileHeld() {
 }
 
 func (m *latenessTrial) moveToBack() {
-	m.Receive(&m.message).MoveToBack(consume.Lifetimes{Sending: m.t.Context()})
+	m.Receive(&m.message, poison.Suspicion{}).MoveToBack(consume.Lifetimes{Sending: m.t.Context()})
 	m.arrive(m.republished)
 }
 

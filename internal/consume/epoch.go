@@ -126,7 +126,7 @@ func (c *Subscriber) openSubscription(ctx, setupCtx context.Context, ep *epoch) 
 	s.acks.size = ackBatchSize(s.prefetch, c.config.Concurrency)
 	// The other half of the spare prefetch is for new deliveries, and for messages being deferred.
 	s.scheduler = gate.NewScheduler[*job](c.config.Gate, max(s.prefetch-c.config.Concurrency, 0)/2)
-	s.setAside = func(raw *amqp.Delivery) { c.receive(raw).SetAside(s.contexts, 0) }
+	s.setAside = func(j *job) { c.messageOf(j).SetAside(s.contexts, 0) }
 	if c.config.RespectsIsolation() {
 		s.consumerTag = entry.ConsumerTag
 	}

@@ -14,6 +14,7 @@ import (
 type job struct {
 	raw        amqp.Delivery
 	receivedAt time.Time
+	suspicion  poison.Suspicion
 	message    Message // nil without customer keys, so that each handler's goroutine parses its own message
 
 	turn      *poison.Turn // nil unless the message is a suspect that must take turns

@@ -81,8 +81,7 @@ func (c *Subscriber) receiveOrWait(ctx context.Context, s *subscription, step ga
 	}
 	j, err := c.next(ctx, s, wake)
 	if j != nil {
-		j.message = c.receive(&j.raw)
-		key, deferredUntil := j.message.Key()
+		key, deferredUntil := c.messageOf(j).Key()
 		s.scheduler.Add(key, deferredUntil, j)
 	}
 	if errors.Is(err, errWoken) {
@@ -103,7 +102,7 @@ func (c *Subscriber) settleInBackground(s *subscription, j *job, settle func()) 
 	if s.oneShot && s.draining {
 		s.handlersStarted++ // the ack stays delayed, so s must be replaced if the pause ends
 	}
-	if s.isNearLimit(&j.raw) {
+	if s.isNearLimit(j) {
 		s.nearLimitTags.Store(j.raw.DeliveryTag, true)
 	}
 	c.inProgress.Add(1)

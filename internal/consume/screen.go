@@ -42,20 +42,26 @@ func (t queueTraits) historyOf(raw *amqp.Delivery) poison.Message {
 	return m
 }
 
-// mark gives a delivery the wire.HeaderSuspect that its copies must have.
-func mark(raw *amqp.Delivery, suspect bool) {
-	if suspect {
-		raw.Headers[wire.HeaderSuspect] = true // the table exists, because it has a mark or a count
-	} else {
-		delete(raw.Headers, wire.HeaderSuspect)
+// newJob returns the job of a delivery that has not been screened.
+func (s *subscription) newJob(raw amqp.Delivery) (*job, poison.Message) {
+	j := &job{raw: raw, receivedAt: time.Now()}
+	j.raw.Acknowledger = s
+	history := s.historyOf(&j.raw)
+	j.suspicion.Suspect = history.Suspect
+	return j, history
+}
+
+// messageOf parses a job's delivery, unless that has happened before.
+func (c *Subscriber) messageOf(j *job) Message {
+	if j.message == nil {
+		j.message = c.receive(&j.raw, j.suspicion)
 	}
+	return j.message
 }
 
 // screen adds a delivery to the inbox, or settles it without a handler.
 func (c *Subscriber) screen(s *subscription, raw amqp.Delivery) {
-	j := &job{raw: raw, receivedAt: time.Now()}
-	j.raw.Acknowledger = s
-	history := s.historyOf(&j.raw)
+	j, history := s.newJob(raw)
 	if raw.Redelivered || history.Suspect {
 		// The ack must not wait, because a later message may crash the process again.
 		s.acks.markUrgent(raw.DeliveryTag)
@@ -64,12 +70,12 @@ func (c *Subscriber) screen(s *subscription, raw amqp.Delivery) {
 		s.inbox.burst.arrive(j.receivedAt)
 	}
 	if err := c.overruns.take(&j.raw); err != nil {
-		mark(&j.raw, false)
+		j.suspicion = poison.Suspicion{}
 		c.sendAway(s, j, nil, func(m Message) { m.FailAttempt(s.contexts, err) })
 		return
 	}
 	v := c.judge.Decide(s.poison, history, j.receivedAt)
-	mark(&j.raw, v.Suspect)
+	j.suspicion.Suspect = v.Suspect
 	switch v.Action {
 	case poison.Handle:
 		s.inbox.jobs = append(s.inbox.jobs, j)
@@ -136,6 +142,6 @@ func (c *Subscriber) sendAway(s *subscription, j *job, turnEnded <-chan struct{}
 			}
 			j.onSettled = s.inbox.burst.beginLeaving()
 		}
-		settle(c.receive(&j.raw))
+		settle(c.messageOf(j))
 	})
 }

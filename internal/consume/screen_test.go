@@ -74,7 +74,7 @@ func newScreening(ctx context.Context, byKey bool) *screening {
 		Concurrency: concurrency,
 		Prefetch:    prefetch,
 	})
-	c.receive = func(raw *amqp.Delivery) Message { return screenedMessage{screening: c, raw: raw} }
+	c.receive = func(raw *amqp.Delivery, _ poison.Suspicion) Message { return screenedMessage{screening: c, raw: raw} }
 	s, _ := newRecordedSubscription(Lifetimes{Running: ctx, Channel: ctx})
 	s.queueTraits = newQueueTraits(declare.QueueInfo{Arguments: amqp.Table{}}, "4.3.6", &c.config)
 	s.prefetchPlan = c.planPrefetch(s.queueTraits)

@@ -77,14 +77,13 @@ func (t queueTraits) requeueIsFree(raw *amqp.Delivery) bool { return t.nackIsFre
 
 // countMatters reports whether one more counted delivery could harm a message. A suspect would seem
 // to have crashed, and a message with a high count may meet only consumers that stop at once.
-func (t queueTraits) countMatters(raw *amqp.Delivery) bool {
-	history := t.historyOf(raw)
-	return history.Suspect || history.Count >= t.poison.ResetCount()
+func (t queueTraits) countMatters(j *job) bool {
+	return j.suspicion.Suspect || deliveryCount(&j.raw) >= t.poison.ResetCount()
 }
 
 // needsCopy reports whether a message must be replaced by a copy instead of being requeued.
-func (t queueTraits) needsCopy(raw *amqp.Delivery) bool {
-	return t.countMatters(raw) && !t.requeueIsFree(raw)
+func (t queueTraits) needsCopy(j *job) bool {
+	return t.countMatters(j) && !t.requeueIsFree(&j.raw)
 }
 
 // deliveryLimit returns the limit that the queue's owner has chosen, or else RabbitMQ's default. The

@@ -60,7 +60,7 @@ func TestDeliveryCountRevealsAQuorumQueueThatSeemsClassic(t *testing.T) {
 	} {
 		assert.Equal(t, !c.quorum, on("4.0.5").requeueIsFree(&c.raw), name)
 		assert.True(t, on("4.3.6").requeueIsFree(&c.raw), name)
-		assert.Equal(t, c.quorum, on("4.3.6").isNearLimit(&c.raw), name)
+		assert.Equal(t, c.quorum, on("4.3.6").isNearLimit(&job{raw: c.raw}), name)
 	}
 }
 

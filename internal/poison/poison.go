@@ -75,6 +75,11 @@ type Message struct {
 	InheritsCount bool
 }
 
+// A Suspicion is what a consumer holds against a message that it has screened.
+type Suspicion struct {
+	Suspect bool // a copy is a suspect too, unless the handler has returned
+}
+
 // An Action is what happens to a message.
 type Action int
 
