@@ -1,9 +1,7 @@
 package ladder
 
 import (
-	"bytes"
 	"context"
-	"log/slog"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -172,34 +170,6 @@ func TestDeliveryFromAnExchangeOfAnyLadder(t *testing.T) {
 			assert.Equal(t, wantOrigin, origin)
 			assert.Len(t, headers, 4, "the caller's headers stay as they are")
 		}
-	}
-}
-
-func TestPluginHeaderWithoutADelayWarnsOnce(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct {
-		header   any
-		delay    time.Duration
-		warnings int
-	}{
-		{5000, 0, 1},
-		{int16(1), 0, 1},
-		{"5000", 0, 1},
-		{2.5, 0, 1},
-		{5000, time.Second, 0},
-		{-5000, 0, 0},
-		{0, 0, 0},
-		{"soon", 0, 0},
-		{nil, 0, 0},
-	} {
-		var log bytes.Buffer
-		config := PublisherConfig{Connection: &Connection{Logger: slog.New(slog.NewTextHandler(&log, nil))}}
-		p, err := internals{}.NewPublisher(provenPacker(t, Config{}).ladder, config, confirmingSender{})
-		require.NoError(t, err)
-		for range 2 {
-			require.NoError(t, p.PublishDelayed(t.Context(), "mail", c.delay, amqp.Publishing{Headers: amqp.Table{"x-delay": c.header}}))
-		}
-		assert.Equal(t, c.warnings, strings.Count(log.String(), "x-delay is ignored"), "%v", c)
 	}
 }
 

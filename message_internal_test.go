@@ -105,7 +105,7 @@ func TestOtherRoutesHaveNoExpirationAndNoDeliveryTime(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				p := provenPacker(t, Config{Levels: 29})
-				users := amqp.Publishing{Headers: amqp.Table{"x-opt-delivery-time": time.Now().Add(time.Hour)}}
+				users := amqp.Publishing{Headers: amqp.Table{"x-opt-delivery-time": time.Now().Add(time.Second)}}
 				out := p.build(t.Context(), Message{Destination: "work", Delay: c.delay, Publishing: users}, nil)
 				write(t, out, 1)
 				c.between(out)

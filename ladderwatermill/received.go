@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/wire"
 )
 
 // A deliveryState links a Watermill message to its delivery and to its handler's result. The state
@@ -74,6 +75,8 @@ func (r *deliveryState) toMessage(ctx context.Context) *message.Message {
 		switch {
 		case key == uuidHeader:
 			m.UUID = text
+		case key == wire.HeaderReceivedDelay:
+			m.Metadata.Set(key, text) // or the header x-delay would delay a message that is passed on
 		case key == delay.DelayedForKey, key == delay.DelayedUntilKey, key == "CC", strings.HasPrefix(key, "ladder-"):
 		default:
 			m.Metadata.Set(key, text)

@@ -46,7 +46,7 @@ func TestPublisherReplacesThePlugin(t *testing.T) {
 	assert.Equal(t, body, d.Body)
 }
 
-func TestHabitsOfThePluginDelayNothing(t *testing.T) {
+func TestPlainNumberDelaysNothing(t *testing.T) {
 	t.Parallel()
 	s := newEventsSite(t)
 	orders := s.subscribe(t, "events", "order.*", nil)
@@ -54,8 +54,6 @@ func TestHabitsOfThePluginDelayNothing(t *testing.T) {
 	ctx := testwait.Context(t)
 
 	require.NoError(t, s.events.Publish(ctx, "order.header", amqp.Publishing{Headers: amqp.Table{"x-delay": hour}}))
-	assert.Equal(t, "order.header", fixture.Receive(t, orders).RoutingKey)
-
 	require.NoError(t, s.events.PublishDelayed(ctx, "order.number", hour, amqp.Publishing{}))
 	assert.Equal(t, "order.number", fixture.Receive(t, orders).RoutingKey)
 }

@@ -1,0 +1,94 @@
+package wire
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"strconv"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// This file reads the headers with which programs ask for a delay without this library.
+
+// HeaderDeliveryTime makes a quorum queue of RabbitMQ 4.4 hold a message until a given time. The
+// value is an int64 in Unix milliseconds.
+const HeaderDeliveryTime = "x-opt-delivery-time"
+
+// HeaderPluginDelay has the delay of the delayed message plugin, in milliseconds.
+const HeaderPluginDelay = "x-delay"
+
+// HeaderReceivedDelay repeats the HeaderPluginDelay of a parsed delivery, so that a handler can pass
+// the headers on without a new delay. The name is reserved, so a publisher does not send it.
+const HeaderReceivedDelay = "ladder-received-delay"
+
+// DeliveryTime returns the time in HeaderDeliveryTime, or the zero time. Like RabbitMQ, it accepts
+// an integer or a timestamp. It ignores a time before 2000, whose unit must be wrong.
+func DeliveryTime(headers amqp.Table) time.Time {
+	var at time.Time
+	switch value := headers[HeaderDeliveryTime].(type) {
+	case int64: // smaller integers cannot hold such a time
+		at = time.UnixMilli(value)
+	case time.Time:
+		at = value
+	}
+	if at.Year() < 2000 {
+		return time.Time{}
+	}
+	return at
+}
+
+// RequestedTime returns the time that a publisher's value of HeaderDeliveryTime asks for, or the
+// zero time. Unlike RabbitMQ, it accepts any kind of number, and a number as text.
+func RequestedTime(value any) time.Time {
+	if at, ok := value.(time.Time); ok {
+		return at
+	}
+	if sinceEpoch := millis(value); sinceEpoch > 0 {
+		return time.Unix(0, 0).Add(sinceEpoch)
+	}
+	return time.Time{}
+}
+
+// RequestedDelay returns the delay that a publisher's value of HeaderPluginDelay asks for, or 0.
+// received is the value of HeaderReceivedDelay.
+func RequestedDelay(value, received any) time.Duration {
+	delay := millis(value)
+	if delay == 0 || value == received { // numbers and strings are comparable
+		return 0
+	}
+	return delay
+}
+
+// millis reads a positive number of milliseconds, which can be text. It returns 0 for anything else.
+func millis(value any) time.Duration {
+	if value == nil {
+		return 0
+	}
+	const limit = 9e12 // 285 years, which fit into a Duration
+	number, _ := strconv.ParseFloat(fmt.Sprint(value), 64)
+	if number > 0 {
+		return time.Duration(math.Ceil(min(number, limit))) * time.Millisecond
+	}
+	return 0
+}
+
+// MarkReceivedDelay sets HeaderReceivedDelay in the headers of a parsed delivery.
+func MarkReceivedDelay(headers amqp.Table) {
+	delete(headers, HeaderReceivedDelay)
+	if value := headers[HeaderPluginDelay]; millis(value) > 0 {
+		headers[HeaderReceivedDelay] = value
+	}
+}
+
+// WithoutPluginDelay returns headers with which the plugin's exchange would not delay a message
+// again. It does not modify its argument.
+func WithoutPluginDelay(headers amqp.Table) amqp.Table {
+	if millis(headers[HeaderPluginDelay]) == 0 {
+		return headers
+	}
+	headers = maps.Clone(headers)
+	delete(headers, HeaderPluginDelay)
+	return headers
+}
