@@ -54,6 +54,9 @@ const (
 // to several queues is handled once in each. That includes the old and the new queue while you
 // rename a queue. Messages without a MessageId are always handled.
 //
+// A copy from [ladder.Delivery.Publishing] that returns to the queue whose handler has made it is a
+// new message. Its key has a suffix, which its own duplicates share.
+//
 // Different messages in a queue need different IDs, or only the first is handled. If your
 // publishers choose the MessageId, let them join the destination and an ID from the body, as in
 // "order.paid:17". With the order's number alone, the order's cancellation would be skipped as a
@@ -93,7 +96,7 @@ func Deduplicate(claimer Claimer, logger *slog.Logger) func(ladder.Handler) ladd
 			if d.MessageId == "" {
 				return handler(ctx, d)
 			}
-			key := d.Queue + "/" + d.MessageId
+			key := idempotencyKey(d)
 			holder := rand.Text()
 			first, err := claimer.Claim(ctx, key, holder)
 			switch {
@@ -129,6 +132,13 @@ func Deduplicate(claimer Claimer, logger *slog.Logger) func(ladder.Handler) ladd
 			return err
 		}
 	}
+}
+
+func idempotencyKey(d *ladder.Delivery) string {
+	if followUp, ok := wire.FollowUpOf(&d.Delivery, d.Queue, d.Destination); ok {
+		return d.Queue + "/" + followUp.ID()
+	}
+	return d.Queue + "/" + d.MessageId
 }
 
 func callWithRecover(ctx context.Context, call func() error) error {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/wire"
 )
 
 // ErrNoTransaction is returned by [Timers.FirstTime] if it was not called in a transaction.
@@ -45,6 +46,12 @@ SELECT (SELECT true FROM inserted) IS NOT NULL, pg_current_xact_id()::text = $3:
 // about an order, use an id of the event in place of that number. A program that changes how it
 // builds its ids no longer recognizes the messages that it has handled.
 //
+// Pass the handler's context, or one that is derived from it. A copy from
+// [ladder.Delivery.Publishing] that returns to its queue with another destination then counts as
+// new. If a message for the copy's destination has taken effect already, the copy could be a retry
+// or the next round. FirstTime then returns a [ladder.Permanent] error, so that no effect is lost or
+// repeated.
+//
 // The record includes the queue's name, because several queues can get the same message. If you
 // rename a queue, keep passing the old name, or the new queue repeats the effects of the old one.
 // Relays delete the record after 30 days. Without a running [Relay], the records stay forever.
@@ -58,7 +65,23 @@ func (t *Timers) FirstTime(ctx context.Context, tx DB, queue, id string) (bool, 
 	if !isText(id) || !isText(queue) {
 		return false, fmt.Errorf("%w: MessageId %q in queue %q: both must be %s", ladder.ErrInvalidMessage, id, queue, textRule)
 	}
+	if followUp, ok := wire.FollowUpIn(ctx, id); ok {
+		return t.markFollowUp(ctx, tx, queue, id, followUp)
+	}
 	return t.store.MarkHandled(ctx, tx, queue, id)
+}
+
+// markFollowUp is FirstTime for a copy that has returned to its queue.
+func (t *Timers) markFollowUp(ctx context.Context, tx DB, queue, id string, followUp wire.FollowUp) (bool, error) {
+	if first, err := t.store.MarkHandled(ctx, tx, queue, followUp.ID()); err != nil || !first {
+		return false, err
+	}
+	if first, err := t.store.MarkHandled(ctx, tx, queue, followUp.IDOfAllRounds()); err != nil || first {
+		return first, err
+	}
+	// The copy can be a retry, which must not repeat the effect, or the next round, which must.
+	return false, ladder.Permanent(fmt.Errorf("%w: message %q has taken effect, and FirstTime can't tell whether its copy for the same destination "+
+		"is a retry or the next round: give each round its own MessageId, and retry by returning an error", ladder.ErrInvalidMessage, id))
 }
 
 func (p postgres) MarkHandled(ctx context.Context, tx DB, queue, id string) (bool, error) {

@@ -61,7 +61,7 @@ func TestACopyForTheSameQueueIsHandledOnce(t *testing.T) {
 		reviews int
 	}{
 		"derived":   {id: func(original string) string { return "review:" + original }, reviews: 1},
-		"unchanged": {id: func(original string) string { return original }, reviews: 0},
+		"unchanged": {id: func(original string) string { return original }, reviews: 1},
 		"random":    {id: func(string) string { return rand.Text() }, reviews: 2},
 	} {
 		t.Run(name, func(t *testing.T) {
