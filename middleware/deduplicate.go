@@ -100,11 +100,11 @@ func Deduplicate(claimer Claimer, logger *slog.Logger) func(ladder.Handler) ladd
 			holder := rand.Text()
 			first, err := claimer.Claim(ctx, key, holder)
 			switch {
-			case err != nil:
-				if !errors.Is(err, ErrClaimHeld) {
-					logger.ErrorContext(ctx, "ladder: claiming a message failed", "key", key, "error", err)
-				}
+			case errors.Is(err, ErrClaimHeld):
 				// Acknowledging a duplicate now would lose the message if the other handler fails.
+				return fmt.Errorf("ladder: claim %s: %w: %w%.0w", key, err, ladder.RetryAfter(claimRetryDelay), wire.ErrAwaitsClaim)
+			case err != nil:
+				logger.ErrorContext(ctx, "ladder: claiming a message failed", "key", key, "error", err)
 				return fmt.Errorf("ladder: claim %s: %w: %w", key, err, ladder.RetryAfter(claimRetryDelay))
 			case !first:
 				logger.InfoContext(ctx, "ladder: duplicate acknowledged", "key", key, "attempt", d.Attempt)

@@ -28,12 +28,15 @@ func deliveryCount(raw *amqp.Delivery) int64 {
 // historyOf reads what a delivery tells about its past.
 func (t queueTraits) historyOf(raw *amqp.Delivery) poison.Message {
 	m := poison.Message{Count: deliveryCount(raw), Suspect: raw.Headers[wire.HeaderSuspect] == true}
-	if m.Count == 0 && !m.Suspect {
+	earlier, _ := table.Integer(raw.Headers[wire.HeaderInterruptions])
+	m.Earlier = min(max(earlier, 0), math.MaxInt32)
+	if m.Interruptions() == 0 && !m.Suspect {
 		return m
 	}
 	for _, death := range wire.Deaths(raw.Headers) {
 		if death.Reason != "expired" { // a suspect starts anew in a dead-letter queue
 			m.Suspect = false
+			m.Earlier = 0
 		}
 		if death.Reason == "delivery_limit" {
 			m.InheritsCount = t.deadLettersKeepCount
@@ -47,7 +50,7 @@ func (s *subscription) newJob(raw amqp.Delivery) (*job, poison.Message) {
 	j := &job{raw: raw, receivedAt: time.Now()}
 	j.raw.Acknowledger = s
 	history := s.historyOf(&j.raw)
-	j.suspicion.Suspect = history.Suspect
+	j.suspicion = poison.Suspicion{Suspect: history.Suspect, Interruptions: history.Interruptions()}
 	return j, history
 }
 

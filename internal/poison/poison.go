@@ -71,13 +71,20 @@ func (q Queue) maxBlamed() int {
 type Message struct {
 	Count   int64 // how often the queue has taken this copy back
 	Suspect bool
+	// Earlier adds up the counts of earlier copies, which a held claim has kept from their handler.
+	// After a crash, the dead process holds that claim.
+	Earlier int64
 	// InheritsCount is true if Count includes the deliveries of a queue that has given the message up.
 	InheritsCount bool
 }
 
-// A Suspicion is what a consumer holds against a message that it has screened.
+// Interruptions returns how many crashes the message may have caused.
+func (m Message) Interruptions() int64 { return m.Earlier + m.Count }
+
+// A Suspicion is what a consumer holds against a message. A handler that returns clears the message.
 type Suspicion struct {
-	Suspect bool // a copy is a suspect too, unless the handler has returned
+	Suspect       bool
+	Interruptions int64
 }
 
 // An Action is what happens to a message.
@@ -186,13 +193,13 @@ type Judge struct {
 
 // Decide returns the verdict on a message that has just been received.
 func (j *Judge) Decide(q Queue, m Message, now time.Time) Verdict {
-	if !m.Suspect && m.Count < q.suspectCount() {
+	if !m.Suspect && m.Interruptions() < q.suspectCount() {
 		return Verdict{Action: Handle}
 	}
 	// An owner's limit counts lost connections too.
 	excused := !q.DeadLetters && j.Process.survivedCut(now)
 	if m.Suspect {
-		return j.decideSuspect(q, m.Count, excused, now)
+		return j.decideSuspect(q, m.Interruptions(), excused, now)
 	}
 	switch {
 	case m.InheritsCount:

@@ -51,6 +51,12 @@ func TestVerdicts(t *testing.T) {
 		"three crashes":    {queue: plain, steps: []step{{suspect(2), "runs alone"}, {suspect(3), "fails"}}},
 		"after the killer": {queue: plain, steps: []step{{suspect(3), "fails"}, {suspect(0), "runs"}, {suspect(0), "runs"}, {suspect(1), "runs alone"}}},
 		"a higher count":   {queue: plain, steps: []step{{suspect(1), "runs alone"}, {suspect(1), "waits as a suspect"}, {suspect(2), "runs alone"}}},
+		"earlier copies": {queue: plain, steps: []step{
+			{Message{Count: 1, Earlier: 3}, "runs"},
+			{Message{Count: 1, Earlier: 4}, "waits as a suspect"},
+			{Message{Suspect: true, Earlier: 2}, "runs alone"},
+			{Message{Suspect: true, Count: 1, Earlier: 2}, "fails"},
+		}},
 		"a long backlog": {queue: plain, steps: []step{
 			{counted(5), "waits as a suspect"},
 			{counted(5), "waits as a suspect"},
