@@ -48,8 +48,17 @@ type inbox struct {
 	burst burst
 
 	aloneLimit time.Duration
-	alone      *job // the last suspect that was taken to run alone, or nil
-	aloneSince time.Time
+	alone      loneSuspect // the last that was taken
+}
+
+// A loneSuspect is a suspect that runs alone. The zero value stands for none.
+type loneSuspect struct {
+	job   *job
+	until time.Time // other messages wait for it no longer
+}
+
+func (s loneSuspect) isRunning() bool {
+	return s.job != nil && s.job.turn.HasCome() && time.Now().Before(s.until)
 }
 
 // putSuspectsFirst keeps the order of the suspects, which is that of their turns.
@@ -61,7 +70,7 @@ func (in *inbox) putSuspectsFirst() {
 
 // take removes the next job. It returns nil if there is none, or if the job must wait.
 func (in *inbox) take(handlersRun bool) *job {
-	if len(in.jobs) == 0 || in.burst.isOn() || in.awaitsSuspect() {
+	if len(in.jobs) == 0 || in.burst.isOn() || in.alone.isRunning() {
 		return nil
 	}
 	j := in.jobs[0]
@@ -73,19 +82,11 @@ func (in *inbox) take(handlersRun bool) *job {
 		if mustWait && time.Since(j.receivedAt) < in.aloneLimit {
 			return nil
 		}
-		in.alone = j
-		in.aloneSince = time.Now()
+		in.alone = loneSuspect{job: j, until: time.Now().Add(in.aloneLimit)}
 	}
 	in.jobs[0] = nil
 	in.jobs = in.jobs[1:]
 	return j
-}
-
-func (in *inbox) awaitsSuspect() bool {
-	if in.alone != nil && (!in.alone.turn.HasCome() || time.Since(in.aloneSince) >= in.aloneLimit) {
-		in.alone = nil
-	}
-	return in.alone != nil
 }
 
 func (in *inbox) takeAll() (jobs []*job) {

@@ -120,8 +120,8 @@ func (s *subscription) keepSuspect(j *job, v poison.Verdict) {
 	}
 	if v.Alone { // the scheduler's messages would start beside the suspect
 		s.inbox.jobs = append(s.scheduler.TakeAll(), s.inbox.jobs...)
-		if slices.Contains(s.inbox.jobs, s.inbox.alone) {
-			s.inbox.alone = nil // it has not started, and must not wait for itself
+		if slices.Contains(s.inbox.jobs, s.inbox.alone.job) {
+			s.inbox.alone = loneSuspect{} // it has not started, and must not wait for itself
 		}
 	}
 	if v.First {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -19,8 +20,8 @@ import (
 
 // This file tests messages that kill the process, where the seeded scenarios do not.
 
-// A crashLoop is a service whose replicas a supervisor restarts. The message "killer" ends each
-// process that handles it, after a second. Any other message takes three seconds.
+// A crashLoop is a service whose replicas a supervisor restarts. A message whose ID begins with
+// "killer" ends each process that handles it, after a second. Any other takes three seconds.
 type crashLoop struct {
 	workSite
 	claimer *laddertest.Claimer // or nil
@@ -60,7 +61,7 @@ func (l *crashLoop) start(name string) {
 func (l *crashLoop) handlerOf(process *client) ladder.Handler {
 	handler := func(_ context.Context, d *ladder.Delivery) error {
 		time.Sleep(time.Second)
-		if d.MessageId == "killer" {
+		if strings.HasPrefix(d.MessageId, "killer") {
 			l.broker.update(func() { l.kill(process) })
 		}
 		time.Sleep(2 * time.Second)
@@ -136,4 +137,35 @@ func TestKillerBehindAClaimFails(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A process that dies between a copy and the acknowledgement of its original doubles the message.
+// Under a rate limit, a new process gets one message first, and the others in a second subscription.
+func TestKillersDoNotMultiplyWhileConfirmsAreSlow(t *testing.T) {
+	t.Parallel()
+	withWorkSite(t, ladder.Config{}, func(s workSite) {
+		const neighbours = 5
+		killers := []string{"killer 1", "killer 2", "killer 3", "killer 4", "killer 5"}
+		s.config.RateLimit = ladder.Rate{Messages: 2, Per: time.Second}
+		s.dyingTime = 5 * time.Second
+		s.broker.update(func() { s.broker.version = newVersion })
+		_, stop := s.run(untilInterrupted) // declares the queue
+		stop()
+		loop := &crashLoop{workSite: s, handled: map[string]int{}}
+		for _, id := range killers {
+			loop.publish(id)
+		}
+		for i := range neighbours {
+			loop.publish(fmt.Sprint(i))
+		}
+		s.broker.update(func() { s.broker.confirmDelay = 3 * time.Second })
+		loop.start(replicaName(0))
+		time.Sleep(12 * time.Minute)
+		_, failed := loop.outcome()
+		assert.ElementsMatch(s.t, killers, failed)
+		s.broker.update(func() {
+			assert.Zero(s.t, s.broker.backlog())
+			assert.Len(s.t, loop.handled, neighbours)
+		})
+	})
 }
