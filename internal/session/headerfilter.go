@@ -22,8 +22,9 @@ import (
 // A headerFilter is the net.Conn that amqp091-go uses. It wraps the TLS connection or the plain
 // socket. If amqp091-go cannot read a message's headers, it closes the connection, and the broker
 // later delivers the same message again. To break that loop, the filter removes the unreadable
-// headers from content header frames. It also marks the priority 0 (see markZeroPriority). All
-// other incoming bytes pass unchanged. Outgoing bytes go through a writeFilter.
+// headers from content header frames. It also renames the integer type L (see normalizeHeader), and
+// marks the priority 0 (see markZeroPriority). All other incoming bytes pass unchanged. Outgoing
+// bytes go through a writeFilter.
 type headerFilter struct {
 	net.Conn
 	// frameSize is the negotiated frame_max. During the handshake it is 0, and nothing is filtered.
@@ -88,12 +89,12 @@ func (hf *headerFilter) nextFrame() error {
 	}
 	hf.buffered.Reset()
 	if size <= int64(hf.in.Size()) {
-		frame, err := hf.in.Peek(int(size))
+		frame, err := hf.in.Peek(int(size)) // not a copy, so Read passes on the changes to frame
 		if err != nil {
 			return err
 		}
-		if isReadable(frame, limit) {
-			markZeroPriority(frame) // in the buffer of hf.in, from which Read takes the frame
+		if normalizeHeader(frame, limit) {
+			markZeroPriority(frame)
 			hf.passThrough = size
 			return nil
 		}
@@ -103,7 +104,7 @@ func (hf *headerFilter) nextFrame() error {
 		hf.buffered.Reset()
 		return err
 	}
-	if frame := hf.buffered.Bytes(); !isReadable(frame, limit) {
+	if frame := hf.buffered.Bytes(); !normalizeHeader(frame, limit) {
 		// Replace the whole buffer, to free the memory of a huge frame.
 		hf.buffered = *bytes.NewBuffer(sanitizeHeader(frame, limit))
 	}
@@ -308,8 +309,10 @@ func (p *properties) headers() []byte {
 	return p[headersIndex][4:]
 }
 
-// isReadable reports whether amqp091-go can read a whole content header frame.
-func isReadable(frame []byte, frameSize int) bool {
+// normalizeHeader changes the type L to l in a content header frame, in place, and reports whether
+// amqp091-go can then read the whole frame. RabbitMQ reads both types as a signed 64-bit integer,
+// but amqp091-go knows only l. Python's kombu sends L for each integer that exceeds 32 bits.
+func normalizeHeader(frame []byte, frameSize int) (isReadable bool) {
 	var p properties
 	return len(frame) <= frameSize && p.parse(frame) && checkValues(p.headers(), true, 0) == noDefect
 }
@@ -331,8 +334,9 @@ func checkValues(b []byte, isTable bool, depth int) (found defect) {
 	return found
 }
 
-// skipValue checks the value at the start of b, which begins with a type byte. It returns the bytes
-// after the value, or nil if it cannot tell where the value ends.
+// skipValue checks the value at the start of b, which begins with a type byte, and changes each
+// type L in that value to l. It returns the bytes after the value, or nil if it cannot tell where
+// the value ends.
 func skipValue(b []byte, depth int) (rest []byte, found defect) {
 	if len(b) == 0 {
 		return nil, malformed
@@ -350,11 +354,11 @@ func skipValue(b []byte, depth int) (rest []byte, found defect) {
 		size = 5
 	case 'l', 'd', 'T':
 		size = 8
+	case 'L':
+		b[0] = 'l'
+		size = 8
 	case 'S', 'x', 'A', 'F':
 		size = longPrefixed
-	case 'L': // the specification's 64-bit integer, which amqp091-go lacks
-		size = 8
-		found = unknownType
 	default:
 		return nil, unknownType
 	}
@@ -365,5 +369,5 @@ func skipValue(b []byte, depth int) (rest []byte, found defect) {
 	case b[0] == 'A' || b[0] == 'F':
 		return rest, checkValues(value[4:], b[0] == 'F', depth+1)
 	}
-	return rest, found
+	return rest, noDefect
 }

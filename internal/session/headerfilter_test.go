@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"slices"
 	"strings"
@@ -113,7 +114,8 @@ var headerCases = map[string]struct {
 	"8192 headers":    {manyEntries(8190), ""},
 	"8193 headers":    {manyEntries(8191), "(more than 8192 values) and 126 more"},
 	"large table":     {entryOf("h", appendLongPrefixed([]byte{'F'}, manyEntries(8193))), "more than 8192 values"},
-	"long integer":    {entryOf("h", []byte("L12345678")), "(a value of an unknown type)"},
+	"L before a flaw": {entryOf("h", appendLongPrefixed([]byte{'A'}, []byte("L12345678?"))), "(a value of an unknown type)"},
+	"truncated L":     {entryOf("h", appendLongPrefixed([]byte{'A'}, []byte("L1234567"))), "(malformed)"},
 	"unknown inside":  {entryOf("h", appendLongPrefixed([]byte{'A'}, []byte("?"))), "(a value of an unknown type)"},
 	"unknown":         {entryOf("h", []byte("?")), "unknown type, with all headers after it"},
 	"negative size":   {entryOf("h", []byte("x\xff\xff\xff\xff")), "malformed, with all headers after it"},
@@ -145,6 +147,49 @@ func TestHeaderFilterDropsUnreadableHeaders(t *testing.T) {
 			if !cut {
 				assert.Equal(t, plain.Headers, d.Headers)
 			}
+		})
+	}
+}
+
+// wideIntegers returns headers with integers of type L at each kind of place, and what they mean.
+// The other bytes "L" are no types.
+func wideIntegers() (entries []byte, want amqp.Table) {
+	wide := func(n int64) []byte { return binary.BigEndian.AppendUint64([]byte{'L'}, uint64(n)) }
+	array := appendLongPrefixed([]byte{'A'}, slices.Concat(wide(math.MinInt64), wide(math.MaxInt64)))
+	entries = slices.Concat(
+		entryOf("L", []byte("LLLLLLLLL")),
+		entryOf("text", appendLongPrefixed([]byte{'S'}, []byte("L12345678"))),
+		entryOf("table", appendLongPrefixed([]byte{'F'}, slices.Concat(entryOf("n", wide(-1)), entryOf("array", array)))),
+	)
+	return entries, amqp.Table{
+		"L":     int64(0x4c4c4c4c4c4c4c4c),
+		"text":  "L12345678",
+		"table": amqp.Table{"n": int64(-1), "array": []any{int64(math.MinInt64), int64(math.MaxInt64)}},
+	}
+}
+
+func TestHeaderFilterReadsTypeLAsInt64(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		other     []byte
+		isDropped bool
+	}{
+		"in a small frame":            {},
+		"in a frame beyond a buffer":  {other: entryOf("h", textOf(9000))},
+		"in a frame beyond frame_max": {other: entryOf("h", textOf(usualFrame)), isDropped: true},
+		"after an unreadable header":  {other: entryOf("h", nested(33)), isDropped: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			entries, want := wideIntegers()
+			header := headerOf(withHeaders(c.other, entries))
+			_, err := get(t, header, usualFrame, false)
+			require.Error(t, err, "without the filter")
+			d, err := get(t, header, usualFrame, true)
+			require.NoError(t, err)
+			assert.Subset(t, d.Headers, want)
+			_, dropped := DroppedHeaders(d.Headers)
+			assert.Equal(t, c.isDropped, dropped)
 		})
 	}
 }
@@ -184,6 +229,8 @@ func FuzzHeaderFilter(f *testing.F) {
 			f.Add(between(c.entries), uint16(0))
 		}
 	}
+	wide, _ := wideIntegers()
+	f.Add(between(wide), uint16(0))
 	f.Add(between(nil), uint16(smallestFrame))
 	f.Add(append([]byte{0xFF, 0xFF, 1, 'a', 1, 'b', 0, 0, 0, 0}, bytes.Repeat([]byte{0xFF}, 2*smallestFrame)...), uint16(0))
 	f.Fuzz(func(t *testing.T, properties []byte, padding uint16) {
@@ -195,7 +242,7 @@ func FuzzHeaderFilter(f *testing.F) {
 		require.NoError(t, err)
 		assert.Equal(t, "body", string(d.Body))
 		_, cut := DroppedHeaders(d.Headers)
-		assert.Equal(t, !isReadable(header, smallestFrame), cut)
+		assert.Equal(t, !normalizeHeader(header, smallestFrame), cut)
 	})
 }
 

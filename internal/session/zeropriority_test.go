@@ -108,7 +108,7 @@ func FuzzWriteFilter(f *testing.F) {
 	})
 }
 
-// FuzzReadFilter checks that readable frames pass unchanged, unless they have the priority 0. For
+// FuzzReadFilter checks that normalized frames pass unchanged, unless they have the priority 0. For
 // those, amqp091-go must read the same message as without the filter, except for the mark.
 func FuzzReadFilter(f *testing.F) {
 	for _, mode := range []int16{absent, 1, 2} {
@@ -121,7 +121,7 @@ func FuzzReadFilter(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, properties []byte) {
 		header := headerOf(properties)
-		if !isReadable(header, usualFrame) {
+		if !normalizeHeader(header, usualFrame) {
 			return // FuzzHeaderFilter covers those
 		}
 		plain, err := get(t, header, usualFrame, false)
