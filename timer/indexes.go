@@ -8,7 +8,8 @@ import (
 
 // An optionalIndex only makes some calls faster. Building an index blocks all writes to its table,
 // unless that is done concurrently, which is impossible in a migration's transaction. So a migration
-// builds the index only if the table is small, and otherwise leaves it to an operator.
+// builds the index only if the table is small, and otherwise leaves it to an operator. Migrate also
+// leaves the index out if it doesn't get the table's lock in time.
 type optionalIndex struct{ name, table, columns string }
 
 var (
@@ -39,6 +40,21 @@ func (x optionalIndex) lockSQL() string {
 
 func (x optionalIndex) buildSQL() string {
 	return `DO $$ BEGIN ` + x.ifBuildableSQL(`CREATE INDEX `+x.definition()) + " END $$;\n"
+}
+
+// tryLockSQL is like lockSQL, but goes on without the lock after the lock_timeout. Another attempt
+// would block the writers again, and never succeed while their transactions overlap.
+func (x optionalIndex) tryLockSQL() string { return unlessBusySQL(x.lockSQL()) }
+
+// tryBuildSQL builds the index if the transaction has the table's lock, or gets it without waiting.
+func (x optionalIndex) tryBuildSQL() string {
+	lock := `LOCK TABLE ` + x.table + ` IN SHARE MODE NOWAIT`
+	return unlessBusySQL(x.ifBuildableSQL(lock + `; CREATE INDEX ` + x.definition()))
+}
+
+// unlessBusySQL returns PL/pgSQL that runs statements, and skips them if they don't get a lock.
+func unlessBusySQL(statements string) string {
+	return `BEGIN ` + statements + ` EXCEPTION WHEN lock_not_available THEN NULL; END;`
 }
 
 // MissingIndexes returns the statements with which an operator builds the indexes that a migration

@@ -134,6 +134,28 @@ func TestUpgradeLeavesTheIndexOfALargeTableToAnOperator(t *testing.T) {
 	require.Equal(t, []string{create}, s.missingIndexes())
 }
 
+func TestUpgradeLeavesTheIndexOfABusyTableToAnOperator(t *testing.T) {
+	eachUpgrade(t, func(s *site, upgrade func(timer.Release) error) {
+		writer := s.open(`LOCK ladder.timers IN ROW EXCLUSIVE MODE`)
+		require.NoError(s, upgrade(timer.ThisRelease()))
+		s.requireVersion(len(timer.ThisRelease()))
+		require.NoError(s, writer.Commit(s.Context()))
+		create := fmt.Sprintf(`CREATE INDEX CONCURRENTLY timers_due_name ON %q.timers (due, destination, key);`, s.schema)
+		require.Equal(s, []string{create}, s.missingIndexes(), "the idle table has its index")
+	})
+}
+
+func TestUpgradeThatLeavesAnIndexOutBlocksNoWriterUntilItsCommit(t *testing.T) {
+	s := newSiteOfVersion3(t)
+	s.open(`LOCK ladder.timers IN ROW EXCLUSIVE MODE`)
+	tx := s.open(`SET LOCAL lock_timeout = '7s'`)
+	require.NoError(t, s.timers.Migrate(testwait.Context(t), tx))
+	s.run(`BEGIN; LOCK ladder.timers IN ROW EXCLUSIVE MODE NOWAIT; COMMIT`)
+	require.Equal(t, "7s", s.ask(tx, `current_setting('lock_timeout')`))
+	require.NoError(t, tx.Commit(t.Context()))
+	s.requireVersion(len(timer.ThisRelease()))
+}
+
 // A concurrent build waits for all transactions of its database, so the test has its own.
 func TestPrintedStatementsBuildAndRepairAnIndex(t *testing.T) {
 	t.Parallel()

@@ -17,7 +17,7 @@ type schemaStep struct {
 	indexes  []optionalIndex
 }
 
-// statements returns all the SQL of a step.
+// statements returns all the SQL of a step, for the script of Timers.Migration.
 func (s schemaStep) statements() string {
 	all := []string{s.sql}
 	for _, x := range s.indexes {
@@ -140,7 +140,7 @@ func (t *Timers) Migration() string { return t.migration(schemaSteps) }
 
 func (t *Timers) migration(steps []schemaStep) string {
 	var script strings.Builder
-	for _, lock := range locksSQL(steps) {
+	for _, lock := range locksSQL(steps, optionalIndex.lockSQL) {
 		script.WriteString("DO $$ BEGIN " + lock + " END $$;\n")
 	}
 	for i, s := range steps {
@@ -161,8 +161,8 @@ func (t *Timers) migration(steps []schemaStep) string {
 // start. If [Timers.Status] reports NeedsMigrate, stored schedules wait too, and [Timers.Repeat] and
 // [Timers.SyncSchedules] fail.
 //
-// Migrate adds no index to a table of over 8 MiB, because that would block the table's writers.
-// `ladder inspect` then prints the statement that builds the index without blocking them.
+// Migrate adds no index to a table that is busy or has over 8 MiB, because that would block the
+// table's writers. `ladder inspect` then prints a statement that builds it without blocking them.
 //
 // An upgrade takes effect completely or not at all. If open transactions block it, Migrate retries
 // until ctx ends, and lets other sessions use the tables between attempts. In a transaction, call
@@ -237,8 +237,8 @@ END`
 
 // locksSQL returns PL/pgSQL statements that lock each table that a pending step alters. They must
 // run before the first step, because waiting for a lock between steps could make other sessions
-// fail with a deadlock.
-func locksSQL(steps []schemaStep) (locks []string) {
+// fail with a deadlock. lockForIndex returns the statement for the table of an optional index.
+func locksSQL(steps []schemaStep, lockForIndex func(optionalIndex) string) (locks []string) {
 	for _, table := range lockOrder {
 		for i, s := range steps {
 			if s.alters == table {
@@ -247,7 +247,7 @@ func locksSQL(steps []schemaStep) (locks []string) {
 			}
 			for _, x := range s.indexes {
 				if x.table == table {
-					locks = append(locks, fmt.Sprintf("IF %s THEN %s END IF;", isBelowVersionSQL(i+1), x.lockSQL()))
+					locks = append(locks, fmt.Sprintf("IF %s THEN %s END IF;", isBelowVersionSQL(i+1), lockForIndex(x)))
 				}
 			}
 		}
@@ -255,14 +255,19 @@ func locksSQL(steps []schemaStep) (locks []string) {
 	return locks
 }
 
-// attemptSQL returns a PL/pgSQL block that runs all missing steps, or none if a table is busy.
+// attemptSQL returns a PL/pgSQL block that runs all missing steps, or none if a table that they
+// alter is busy.
 func attemptSQL(steps []schemaStep) string {
 	var body strings.Builder
-	for _, lock := range locksSQL(steps) {
+	for _, lock := range locksSQL(steps, optionalIndex.tryLockSQL) {
 		body.WriteString(lock + "\n")
 	}
 	for i, s := range steps {
-		fmt.Fprintf(&body, "IF %s THEN\n%s%sEND IF;\n", isBelowVersionSQL(i+1), s.statements(), recordVersionSQL(i+1))
+		fmt.Fprintf(&body, "IF %s THEN\n%s", isBelowVersionSQL(i+1), s.sql)
+		for _, x := range s.indexes {
+			body.WriteString(x.tryBuildSQL() + "\n")
+		}
+		body.WriteString(recordVersionSQL(i+1) + "END IF;\n")
 	}
 	return beginAttemptSQL + body.String() + endAttemptSQL
 }

@@ -144,7 +144,7 @@ func (c *timersCheck) printMissingIndexes(out io.Writer) {
 	if c == nil || len(c.MissingIndexes) == 0 {
 		return
 	}
-	printParagraph(out, cell{text: "NOTE"}, "Migrate has left out an index, because its table is large. Timers work without it, but more slowly. "+
+	printParagraph(out, cell{text: "NOTE"}, "Migrate has left out an index, because its table was large or busy. Timers work without it, but more slowly. "+
 		"As the tables' owner, run each of these statements outside a transaction:")
 	for _, statement := range c.MissingIndexes {
 		fmt.Fprintln(out, "  "+statement)
