@@ -91,9 +91,18 @@ func TestTimersWithDeadlines(t *testing.T) {
 	deadline := time.Now().UTC().Add(2 * time.Hour).Format(time.DateTime)
 	s.text(http.MethodPost, "add", s.addForm(`{"key": "v:1", "delay": "1h", "deadline": "`+deadline+`"}`))
 	contains(t, s.get("timers"), "deadline "+deadline)
-	require.NotContains(t, s.get("timers")+s.get(prefixPath("v:", "move", "1m")), "after its deadline")
-	contains(t, s.get(prefixPath("v:", "move", "3h")), "1 timer would be due after the deadline")
+	require.NotContains(t, s.get("timers"), "after its deadline")
+
+	const refusal = `timer "v:1" would miss its deadline`
+	before := s.list(destination)
+	contains(t, s.form(prefixPath("v:", "move", "3h"), "")(), "nothing was done", refusal)
 	action, fields := s.fields("timers", "move")
+	fields.Set("due", "3h")
+	contains(t, s.text(http.MethodPost, action, fields), refusal)
+	require.Equal(t, before, s.list(destination))
+
+	s.exec(`UPDATE ladder.timers SET due = due + interval '1 day'`)
+	action, fields = s.fields("timers", "move")
 	fields.Set("due", "3h")
 	contains(t, s.text(http.MethodPost, action, fields), "Its deadline does not move", "due after its deadline")
 }

@@ -34,7 +34,6 @@ type prefixPage struct {
 
 	NeedsConfirmation bool
 	Count             int
-	PastDeadline      int // how many timers the move would make due after their deadline
 	Sample            []timer.Entry
 	Tally             string // identifies the counted timers
 
@@ -131,30 +130,9 @@ func (h *handler) previewPrefix(ctx context.Context, page *prefixPage) (err erro
 	if err != nil {
 		return err
 	}
-	if page.By > 0 {
-		if page.PastDeadline, err = h.countPastDeadline(ctx, page); err != nil {
-			return err
-		}
-	}
 	page.Sample = entries[:min(len(entries), sampleSize)]
 	page.NeedsConfirmation = true
 	return nil
-}
-
-func (h *handler) countPastDeadline(ctx context.Context, page *prefixPage) (n int, _ error) {
-	options := timer.ListOptions{Prefix: page.Prefix, Limit: 10_000}
-	for {
-		entries, err := h.Timers.List(ctx, h.Database, page.Destination, options)
-		for _, e := range entries {
-			if missesDeadline(e, e.Due.Add(page.By)) {
-				n++
-			}
-			options.After = e.Key
-		}
-		if err != nil || len(entries) < options.Limit {
-			return n, err
-		}
-	}
 }
 
 // changeByPrefix cancels or moves the timers after the user has confirmed.
@@ -187,7 +165,7 @@ func (h *handler) changeByPrefix(r *request) (template.URL, error) {
 			return err
 		})
 		switch {
-		case errors.Is(err, ladder.ErrDelayTooLong):
+		case errors.Is(err, ladder.ErrDelayTooLong), errors.Is(err, ladder.ErrInvalidMessage):
 			return "", fmt.Errorf("nothing was done: %w", err)
 		case err != nil:
 			return "", wrapTxError(maybeApplied, err)

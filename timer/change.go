@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/timer/internal/storage"
 )
 
 // A Verdict is the result of [Timers.Cancel] or [Timers.Move]. Every verdict has a nil error.
@@ -44,11 +45,18 @@ const (
 	countCancelledSQL = `
 SELECT (SELECT count(*) FROM gone) + (SELECT count(*) FROM dropped WHERE attempts <= 1), (SELECT count(*) FROM dropped WHERE attempts > 1)`
 
-	moveSQL = `
-WITH moved AS (UPDATE ladder.timers SET due = $3::timestamptz WHERE destination = $1 AND key = $2 RETURNING true)
-SELECT count(*), 0 FROM moved`
 	countOutboxSQL = `SELECT count(*) FROM ladder.outbox WHERE destination = $1 AND key = $2`
 )
+
+// moveSQL sets a due time to $3. It selects the number of moved timers, and the deadline that has
+// prevented the move, or NULL. The check is not in the WHERE clause, which would skip a row without
+// waiting for a transaction that is changing its deadline.
+var moveSQL = `
+WITH updated AS (
+    UPDATE ladder.timers SET due = CASE WHEN ` + newlyMissesDeadlineSQL("$3::timestamptz") + ` THEN due ELSE $3::timestamptz END
+    WHERE destination = $1 AND key = $2 RETURNING due = $3::timestamptz AS is_moved, ` + deadlineSQL + `
+)
+SELECT count(*) FILTER (WHERE is_moved), min(stored_deadline) FILTER (WHERE NOT is_moved) FROM updated`
 
 // Cancel deletes a timer. If db is a transaction, the deletion takes effect on commit. The verdict
 // is [Cancelled], [TooLate] or [Absent].
@@ -90,8 +98,9 @@ func (t *Timers) Cancel(ctx context.Context, db DB, destination, key string) (Ve
 // Move changes when a timer is due, by the database's clock. The message stays the same. The
 // verdict is [Moved], [TooLate] or [Absent]. An unsendable timer is not moved, and gets [TooLate].
 //
-// The timer's Deadline does not move, so a message that is then due after it goes to the failed
-// queue. To change both times, call [Timers.Schedule] again.
+// The timer's Deadline does not move. If the timer is due before its deadline, and the new time is
+// not, the timer stays as it is, and the error wraps [ladder.ErrInvalidMessage]. A transaction
+// remains usable after that error. To change both times, call [Timers.Schedule] again.
 func (t *Timers) Move(ctx context.Context, db DB, destination, key string, at time.Time) (Verdict, error) {
 	if at.IsZero() {
 		return "", fmt.Errorf("%w: the new time of timer %q is zero", ladder.ErrInvalidMessage, key)
@@ -125,25 +134,34 @@ func checkSelection(destination, key string) error {
 }
 
 func (p postgres) Delete(ctx context.Context, db DB, destination, key string) (Changes, error) {
-	return p.changeByKey(ctx, db, cancelSQL, countUncancelledSQL, destination, key)
+	return p.changeByKey(ctx, db, countUncancelledSQL, destination, key, func() (c Changes, err error) {
+		err = p.queryRow(ctx, db, cancelSQL, destination, key).Scan(&c.Changed, &c.TooLate)
+		return c, err
+	})
 }
 
 func (p postgres) SetDue(ctx context.Context, db DB, destination, key string, due time.Time) (Changes, error) {
-	return p.changeByKey(ctx, db, moveSQL, countOutboxSQL, destination, key, due)
+	return p.changeByKey(ctx, db, countOutboxSQL, destination, key, func() (c Changes, err error) {
+		var missedDeadline *string
+		err = p.queryRow(ctx, db, moveSQL, destination, key, due).Scan(&c.Changed, &missedDeadline)
+		if missedDeadline != nil {
+			return Changes{}, storage.MissedDeadlineError(key, *missedDeadline)
+		}
+		return c, err
+	})
 }
 
-// changeByKey runs a statement that selects the two counts of [Changes], and then counts the timers
-// that are being sent, as addTooLate does.
+// changeByKey calls change, which runs one statement, and then counts the timers that are being
+// sent, as addTooLate does.
 //
 // The statement can wait for a transaction that renames an undelayed message and stores a newer
 // timer. It then finds neither of them, so it is repeated if a timer with the key is waiting. The
 // limit is for a key that is taken again and again.
-func (p postgres) changeByKey(ctx context.Context, db DB, statement, countOutbox, destination, key string, more ...any) (c Changes, err error) {
+func (p postgres) changeByKey(ctx context.Context, db DB, countOutbox, destination, key string, change func() (Changes, error)) (c Changes, err error) {
 	const maxTries = 5
-	args := append([]any{destination, key}, more...)
 	check := onPrimarySQL + `SELECT (` + countOutbox + `), $3::bool AND EXISTS (SELECT FROM ladder.timers WHERE destination = $1 AND key = $2)`
 	for range maxTries {
-		if err := p.queryRow(ctx, db, statement, args...).Scan(&c.Changed, &c.TooLate); err != nil {
+		if c, err = change(); err != nil {
 			return Changes{}, err
 		}
 		foundNone := c == Changes{}
@@ -226,23 +244,29 @@ var (
 // of the locked rows is no alternative: a list of ctids would miss rows that were updated
 // concurrently, and an array of keys would be searched once for each such row.
 var (
-	lockPrefixSQL = `(SELECT due FROM ladder.timers WHERE ` + hasPrefixSQL + ` ORDER BY key FOR UPDATE) AS locked`
+	lockPrefixSQL = `(SELECT key, due, headers FROM ladder.timers WHERE ` + hasPrefixSQL + ` ORDER BY key FOR UPDATE) AS locked`
 
 	cancelAllSQL = `
 WITH gone AS (DELETE FROM ladder.timers WHERE (SELECT count(*) FROM ` + lockPrefixSQL + `) > 0 AND ` + hasPrefixSQL + ` RETURNING true),
 dropped AS (DELETE FROM ladder.outbox WHERE ` + lockOutboxPrefixSQL(isDeletableSQL) + ` RETURNING attempts)` + countCancelledSQL
 
-	// moveAllSQL adds $3 to the due times, unless the longest resulting delay would exceed $4. The
-	// statement also selects that delay. $3, $4 and the delay are in microseconds. No timer moves
-	// to before the year 2000. A timer that is due at 'infinity' does not move.
+	// shiftedDueSQL is a due time plus $3 microseconds, but not before the year 2000.
+	shiftedDueSQL = `greatest(` + clampSQL("due") + ` + $3::bigint * interval '1 microsecond', '2000-01-01Z')`
+
+	// moveAllSQL shifts the due times, unless the longest resulting delay would exceed $4, or a
+	// timer would newly miss its deadline. The statement also selects that delay, and the key and
+	// deadline of the first such timer. $4 and the delay are in microseconds. A timer that is due
+	// at 'infinity' does not move.
 	moveAllSQL = `
-WITH longest AS (
-    SELECT ` + microsUntilSQL("max(due)") + ` + $3::bigint AS delay FROM ` + lockPrefixSQL + ` WHERE due <> 'infinity'
+WITH checked AS (
+    SELECT ` + microsUntilSQL("max(due)") + ` + $3::bigint AS delay,
+        min(ARRAY[key, ` + deadlineTextSQL + `]) FILTER (WHERE ` + newlyMissesDeadlineSQL(shiftedDueSQL) + `) AS missed
+    FROM ` + lockPrefixSQL + ` WHERE due <> 'infinity'
 ), moved AS (
-    UPDATE ladder.timers SET due = greatest(` + clampSQL("due") + ` + $3::bigint * interval '1 microsecond', '2000-01-01Z')
-    WHERE (SELECT delay FROM longest) <= $4::bigint AND due <> 'infinity' AND ` + hasPrefixSQL + ` RETURNING true
+    UPDATE ladder.timers SET due = ` + shiftedDueSQL + `
+    WHERE (SELECT delay <= $4::bigint AND missed IS NULL FROM checked) AND due <> 'infinity' AND ` + hasPrefixSQL + ` RETURNING true
 )
-SELECT (SELECT count(*) FROM moved), coalesce(delay, 0) FROM longest`
+SELECT (SELECT count(*) FROM moved), coalesce(delay, 0), missed[1], missed[2] FROM checked`
 
 	countOutboxPrefixSQL = `SELECT count(*) FROM ladder.outbox WHERE ` + hasPrefixSQL
 	countSQL             = `SELECT (SELECT count(*) FROM ladder.timers WHERE ` + hasPrefixSQL + `) + (` + countOutboxPrefixSQL + `)`
@@ -272,11 +296,14 @@ func (p postgres) DeletePrefix(ctx context.Context, db DB, destination, prefix s
 // MoveAll shifts the due time of all timers whose keys begin with prefix. A negative duration moves
 // them earlier. The prefix works as in [Timers.CancelAll]. Unsendable timers stay as they are, and
 // count as TooLate. A timer whose due time was set to 'infinity' by SQL stays too, and is not
-// counted. Deadlines do not move, as with [Timers.Move].
+// counted.
 //
 // If any timer's new delay would exceed Config.Horizon, no timer moves, and the error wraps
-// [ladder.ErrDelayTooLong]. After an error from the database, the timers may have moved, and a
-// retry would move them again. Use a transaction to avoid moving them twice.
+// [ladder.ErrDelayTooLong]. If [Timers.Move] would refuse any timer because of its deadline, no
+// timer moves either, and the error names the first such key and wraps [ladder.ErrInvalidMessage].
+//
+// After an error from the database, the timers may have moved, and a retry would move them again.
+// Use a transaction to avoid moving them twice.
 func (t *Timers) MoveAll(ctx context.Context, db DB, destination, prefix string, by time.Duration) (Changes, error) {
 	if err := t.checkPrefix(ctx, db, destination, prefix); err != nil {
 		return Changes{}, err
@@ -290,8 +317,13 @@ func (t *Timers) MoveAll(ctx context.Context, db DB, destination, prefix string,
 }
 
 func (p postgres) MovePrefix(ctx context.Context, db DB, destination, prefix string, by, horizon int64) (c Changes, longest int64, err error) {
-	if err := p.queryRow(ctx, db, moveAllSQL, destination, prefix, by, horizon).Scan(&c.Changed, &longest); err != nil {
+	var missedKey, missedDeadline *string
+	row := p.queryRow(ctx, db, moveAllSQL, destination, prefix, by, horizon)
+	if err := row.Scan(&c.Changed, &longest, &missedKey, &missedDeadline); err != nil {
 		return Changes{}, 0, err
+	}
+	if missedKey != nil {
+		return Changes{}, longest, storage.MissedDeadlineError(*missedKey, *missedDeadline)
 	}
 	if longest <= horizon {
 		c, err = p.addTooLate(ctx, db, c, countOutboxPrefixSQL, destination, prefix)

@@ -2,6 +2,7 @@ package timer_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"regexp"
@@ -137,7 +138,7 @@ func (c *caller) changeTimers(ctx context.Context, destination, key string) []an
 		return []any{call, changes, err}
 	case "MoveAll":
 		changes, err := c.timers.MoveAll(ctx, c.db, destination, c.prefix(key), c.hours())
-		return []any{call, changes, err != nil} // the error has the exact delay
+		return []any{call, changes, err != nil, errors.Is(err, ladder.ErrInvalidMessage)} // the text can have the exact delay
 	case "Resend":
 		n, err := c.timers.Resend(ctx, c.db, destination, oneOf(c, key, ""))
 		return []any{call, n, err}

@@ -175,8 +175,7 @@ func unsendableVerdictJSON() map[string]any {
 // prefixChanges counts the results of changing all timers with a prefix.
 type prefixChanges struct {
 	timer.Changes
-	Unsendable   int `json:"unsendable"` // how many of the timers in TooLate are unsendable
-	PastDeadline int `json:"past_deadline,omitzero"`
+	Unsendable int `json:"unsendable"` // how many of the timers in TooLate are unsendable
 }
 
 // outcome describes the changes. aboutUnsendable says what became of the unsendable timers.
@@ -192,9 +191,6 @@ func (c prefixChanges) outcome(verb, aboutUnsendable string) timersOutcome {
 	}
 	if c.Unsendable > 0 {
 		o.text += "\n" + aboutUnsendable
-	}
-	if c.PastDeadline > 0 {
-		o.text += "\n" + describePastDeadline(c.PastDeadline)
 	}
 	return o
 }
@@ -324,7 +320,7 @@ func (timersMoveCommand) Help() string {
 	return `Exits with 1 if there is no such timer, or if a message is already being sent, is unsendable or was resent.
 
 With --prefix, the command asks first: running it twice moves the timers twice. Timers that move into the past are sent at once.
-A deadline does not move, and the command says if a timer is then due after its deadline.
+If a move would take a timer past its deadline, nothing moves. To change a deadline, use "ladder timers schedule".
 
 Examples:
   ladder timers move reminders trial-ending:42 --delay 3h
@@ -397,27 +393,6 @@ func describePastDeadline(timers int) string {
 To change a deadline, use "ladder timers schedule". Its line replaces the whole timer, so it needs the body and headers again.`, pluralize(timers, "timer"))
 }
 
-// countPastDeadline counts the timers with the prefix that would miss their deadline after a move.
-func (s *timerSelection) countPastDeadline(ctx context.Context, flags *ladderFlags, by time.Duration) (n int, err error) {
-	if by < 0 { // such a move takes no timer past its deadline
-		return 0, nil
-	}
-	list := pagedList[timer.Entry, timer.Entry]{
-		options:   timer.ListOptions{Prefix: *s.Prefix},
-		limit:     math.MaxInt,
-		fetchPage: (*timer.Timers).List,
-		key:       func(e timer.Entry) string { return e.Key },
-		row:       func(_ string, e timer.Entry) timer.Entry { return e },
-	}
-	_, err = list.read(ctx, flags, []string{s.Destination}, func(e timer.Entry) bool {
-		if isMovable(e) && overview.MissesDeadline(e.Due.Add(by), e.Deadline) {
-			n++
-		}
-		return true
-	})
-	return n, withNothingChanged(err)
-}
-
 const resendHint = `Use "ladder timers resend" to try again now, or "ladder timers schedule" for a new time.
 ` + notReplacedHint
 
@@ -437,13 +412,6 @@ func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, std
 		direction = "earlier, and send those at once that are then due"
 	}
 	action := fmt.Sprintf("Make %s due %s %s", c.describePrefix(), formatDuration(by.Abs()), direction)
-	pastDeadline, err := c.countPastDeadline(ctx, flags, by)
-	if err != nil {
-		return err
-	}
-	if pastDeadline > 0 {
-		action += fmt.Sprintf(", although %d of them would be due after the deadline", pastDeadline)
-	}
 	prompt := confirmPrompt{
 		action:    action,
 		summarize: c.countFunc(flags),
@@ -454,14 +422,13 @@ func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, std
 		return err
 	}
 	var changes prefixChanges
-	err = c.changeCounted(ctx, flags, func(ctx context.Context, timers *timer.Timers, db timer.DB) error {
+	err := c.changeCounted(ctx, flags, func(ctx context.Context, timers *timer.Timers, db timer.DB) error {
 		unsendable, _, err := c.countUnsendable(ctx, timers, db)
 		if err != nil {
 			return err
 		}
 		changes.Changes, err = timers.MoveAll(ctx, db, c.Destination, *c.Prefix, by)
 		changes.Unsendable = min(unsendable, changes.TooLate)
-		changes.PastDeadline = min(pastDeadline, changes.Changed)
 		return err
 	})
 	if err != nil {

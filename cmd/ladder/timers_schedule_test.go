@@ -122,12 +122,20 @@ func TestTimersWithDeadlines(t *testing.T) {
 	assert.Regexp(t, `(?s)deadline.*\nv:2 .* 2100-01-02 15:04:00`, s.do("list", "reminders").out)
 	assert.Contains(t, csvColumn(t, s.do("list", "reminders", "-o", "csv"), "deadline"), "2100-01-02 15:04:00")
 
-	r := s.answering("move", "move", "reminders", "--prefix", "v:", "--by", "3h")
-	assert.Contains(t, r.err, "1 of them would be due after the deadline")
-	assert.Contains(t, r.out, "The deadline of 1 timer is before the due time.")
-	assert.Equal(t, "Moved 2 timers.\n", s.do("move", "reminders", "--prefix", "v:", "--by=-3h", "--yes").out)
+	before := s.listed()
+	for _, r := range []ran{
+		s.answering("move", "move", "reminders", "--prefix", "v:", "--by", "3h"),
+		s.do("move", "reminders", "v:1", "--delay", "3h"),
+	} {
+		assert.Equal(t, exitFailed, r.code)
+		assert.Contains(t, r.err, `timer "v:1" would miss its deadline`)
+		assert.Contains(t, r.err, "nothing has changed")
+	}
+	assert.Equal(t, before, s.listed())
+	assert.Equal(t, "Moved 2 timers.\n", s.do("move", "reminders", "--prefix", "v:", "--by=1m", "--yes").out)
 	assert.NotContains(t, s.do("move", "reminders", "v:2", "--delay", "3h").out, "deadline")
-	assert.Contains(t, s.do("move", "reminders", "v:1", "--delay", "3h").out, "The deadline of 1 timer")
-	assert.JSONEq(t, `{"verdict": "moved", "past_deadline": 1}`, s.do("move", "reminders", "v:1", "--delay", "4h", "-o", "json").out)
+
 	assert.Contains(t, s.feed(`{"key": "v:3", "delay": "3h"}`, "--deadline", soon.Format(time.RFC3339)).out, "The deadline of 1 timer")
+	assert.Contains(t, s.do("move", "reminders", "v:3", "--delay", "4h").out, "The deadline of 1 timer")
+	assert.JSONEq(t, `{"verdict": "moved", "past_deadline": 1}`, s.do("move", "reminders", "v:3", "--delay", "5h", "-o", "json").out)
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/rabbitladder/ladder/timer/timertest"
 )
 
-func TestTimerThatIsMovedPastItsDeadlineFailsWithItsKey(t *testing.T) {
+func TestOnlyATimerThatIsScheduledPastItsDeadlineFails(t *testing.T) {
 	t.Parallel()
 	l, err := ladder.New(ladder.Config{})
 	require.NoError(t, err)
@@ -25,18 +25,24 @@ func TestTimerThatIsMovedPastItsDeadlineFailsWithItsKey(t *testing.T) {
 			return nil
 		})
 		begins := time.Now().Add(2 * time.Hour)
-		for _, key := range []string{"punctual", "late"} {
-			_, err := timers.Schedule(t.Context(), nil, timer.Timer{Destination: "reminder", Key: key, Delay: time.Hour, Deadline: begins})
-			require.NoError(t, err)
-		}
-		_, err := timers.Move(t.Context(), nil, "reminder", "late", begins)
+		_, err := timers.ScheduleMany(t.Context(), nil, []timer.Timer{
+			{Destination: "reminder", Key: "7:late", At: begins, Deadline: begins},
+			{Destination: "reminder", Key: "7:punctual", Delay: time.Hour, Deadline: begins},
+		})
 		require.NoError(t, err)
+		_, err = timers.Move(t.Context(), nil, "reminder", "7:punctual", begins)
+		require.ErrorIs(t, err, ladder.ErrInvalidMessage)
+		_, err = timers.MoveAll(t.Context(), nil, "reminder", "7:", time.Hour)
+		require.ErrorContains(t, err, `"7:punctual"`)
+		changes, err := timers.MoveAll(t.Context(), nil, "reminder", "7:", time.Minute)
+		require.NoError(t, err)
+		require.Equal(t, 2, changes.Changed)
 		b.Drain()
 
-		require.Equal(t, []string{"punctual"}, handled)
+		require.Equal(t, []string{"7:punctual"}, handled)
 		failed := b.Failed("texts")
 		require.Len(t, failed, 1)
-		require.Equal(t, "late", failed[0].TimerKey)
+		require.Equal(t, "7:late", failed[0].TimerKey)
 		require.Contains(t, failed[0].Failure.Reason, ladder.ErrTooOld.Error())
 	})
 }

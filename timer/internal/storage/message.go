@@ -42,6 +42,13 @@ func ParseDeadline(text string) (time.Time, error) {
 	return deadline, nil
 }
 
+// MissedDeadlineError returns the error of a move that would make a timer miss its deadline. key
+// and deadline are the stored values.
+func MissedDeadlineError(key, deadline string) error {
+	const format = "%w: timer %q would miss its deadline, %.100s, which changes only if you schedule the timer again"
+	return fmt.Errorf(format, ladder.ErrInvalidMessage, key, deadline)
+}
+
 // AddHeaders gives a timer's message its headers, its deadline and its timer key. The message must
 // have its MessageId. key and headers are the stored values.
 func AddHeaders(m *ladder.Message, key string, headers map[string]string) (err error) {
