@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -34,8 +36,12 @@ func (ep *epoch) close() {
 }
 
 // callOrDiscard returns the result of call(), or an error if ctx ends first. If call() succeeds
-// after ctx has ended, its result is passed to discard(). Both run in a goroutine of the group.
-func callOrDiscard[T any](ctx context.Context, group *sync.WaitGroup, call func() (*T, error), discard func(*T)) (*T, error) {
+// after that, its result is passed to discard(). Both run in a goroutine of the group.
+//
+// The call can set needsAnswer, which may be nil. It then gets lastAnswerTimeout more.
+func callOrDiscard[T any](
+	ctx context.Context, group *sync.WaitGroup, needsAnswer *atomic.Bool, call func() (*T, error), discard func(*T),
+) (*T, error) {
 	if ctx.Err() != nil {
 		return nil, session.NotConnected(ctx.Err())
 	}
@@ -44,11 +50,13 @@ func callOrDiscard[T any](ctx context.Context, group *sync.WaitGroup, call func(
 		err   error
 	}
 	done := make(chan result)
+	abandoned := make(chan struct{})
+	defer close(abandoned)
 	group.Go(func() {
 		value, err := call()
 		select {
 		case done <- result{value, err}:
-		case <-ctx.Done():
+		case <-abandoned:
 			if err == nil {
 				discard(value)
 			}
@@ -58,12 +66,20 @@ func callOrDiscard[T any](ctx context.Context, group *sync.WaitGroup, call func(
 	case r := <-done:
 		return r.value, r.err
 	case <-ctx.Done():
-		return nil, session.NotConnected(ctx.Err())
 	}
+	if needsAnswer != nil && needsAnswer.Load() {
+		select {
+		case r := <-done:
+			return r.value, r.err
+		case <-time.After(lastAnswerTimeout):
+		}
+	}
+	return nil, session.NotConnected(ctx.Err())
 }
 
 func (c *Subscriber) startEpoch(ctx context.Context, on *session.Session) (*epoch, error) {
-	ep, err := callOrDiscard(ctx, &c.open.setups, func() (*epoch, error) {
+	defer c.subscribing.Store(false)
+	ep, err := callOrDiscard(ctx, &c.open.setups, &c.subscribing, func() (*epoch, error) {
 		done, err := on.AcquireStartSlot(ctx)
 		if err != nil {
 			return nil, err
@@ -111,7 +127,8 @@ func (c *Subscriber) declareAndSubscribe(ctx context.Context, on *session.Sessio
 }
 
 func (c *Subscriber) subscribe(ctx context.Context, ep *epoch) (*subscription, error) {
-	s, err := callOrDiscard(ctx, &c.open.setups, func() (*subscription, error) {
+	defer c.subscribing.Store(false)
+	s, err := callOrDiscard(ctx, &c.open.setups, &c.subscribing, func() (*subscription, error) {
 		setupCtx, cancel := context.WithTimeout(session.Detach(ctx), c.config.SetupTimeout)
 		defer cancel()
 		return c.openSubscription(ctx, setupCtx, ep)
@@ -130,6 +147,7 @@ func (c *Subscriber) openSubscription(ctx, setupCtx context.Context, ep *epoch) 
 	if c.config.RespectsIsolation() {
 		s.consumerTag = entry.ConsumerTag
 	}
+	c.subscribing.Store(s.mayGetPastLimit()) // before openChannel checks ctx
 	consume := func() error { return s.consume(ctx, &c.config, &c.overruns) }
 	err := ep.session.Call(setupCtx, func() error { return s.openChannel(ctx, ep.session) })
 	switch {

@@ -150,7 +150,7 @@ func callWithCountTimeout[T any](ctx context.Context, call func() (*T, error), d
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 	var calls sync.WaitGroup // a shutdown need not wait for a count
-	value, err := callOrDiscard(ctx, &calls, call, discard)
+	value, err := callOrDiscard(ctx, &calls, nil, call, discard)
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = errCountUnavailable
 	}

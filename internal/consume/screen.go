@@ -49,6 +49,7 @@ func (t queueTraits) historyOf(raw *amqp.Delivery) poison.Message {
 func (s *subscription) newJob(raw amqp.Delivery) (*job, poison.Message) {
 	j := &job{raw: raw, receivedAt: time.Now()}
 	j.raw.Acknowledger = s
+	s.noteCount(&j.raw)
 	history := s.historyOf(&j.raw)
 	j.suspicion = poison.Suspicion{Suspect: history.Suspect, Interruptions: history.Interruptions()}
 	return j, history

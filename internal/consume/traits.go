@@ -30,7 +30,8 @@ type queueTraits struct {
 	nackIsFree     bool  // on this broker, a nack never counts towards a delivery limit
 	nearLimitCount int64 // from this x-delivery-count on, a message is near the delivery limit
 
-	deadLettersKeepCount bool // on this broker, a dead letter arrives with its old x-delivery-count
+	deadLettersKeepCount bool          // on this broker, a dead letter arrives with its old x-delivery-count
+	maxFlightTime        time.Duration // leaves most of a shutdown for the copies of such messages
 	poison               poison.Queue
 }
 
@@ -54,6 +55,7 @@ func newQueueTraits(info declare.QueueInfo, brokerVersion string, config *Config
 		nackIsFree:           version.NackSkipsDeliveryLimit(brokerVersion),
 		nearLimitCount:       nearLimitCount(info, brokerVersion),
 		deadLettersKeepCount: !version.Before(brokerVersion, 4, 3, 0),
+		maxFlightTime:        min(maxFlightTime, config.ShutdownTimeout/4),
 		poison: poison.Queue{
 			Limit:       limit,
 			DeadLetters: chosen && info.Arguments["x-dead-letter-exchange"] != nil,
@@ -72,8 +74,20 @@ func (t queueTraits) mayCount(raw *amqp.Delivery) bool {
 	return deliveryCount(raw) > 0 || !t.seemsClassic
 }
 
-// requeueIsFree reports whether a nack leaves a message's delivery count alone, as far as is known.
-func (t queueTraits) requeueIsFree(raw *amqp.Delivery) bool { return t.nackIsFree || !t.mayCount(raw) }
+// mayBePastLimit reports whether a message may have come as a dead letter with a count that exceeds
+// this queue's limit. The broker deletes such a message even at a requeue that does not count. The
+// test is cautious, because a policy can lower the limit.
+func (t queueTraits) mayBePastLimit(raw *amqp.Delivery) bool {
+	return t.deadLettersKeepCount && deliveryCount(raw) >= t.poison.ResetCount()
+}
+
+// requeueIsFree reports whether a nack leaves a message and its count alone, as far as is known.
+func (t queueTraits) requeueIsFree(raw *amqp.Delivery) bool {
+	if t.nackIsFree {
+		return !t.mayBePastLimit(raw)
+	}
+	return !t.mayCount(raw)
+}
 
 // countMatters reports whether one more counted delivery could harm a message. A suspect would seem
 // to have crashed, and a message with a high count may meet only consumers that stop at once.

@@ -64,6 +64,25 @@ func TestDeliveryCountRevealsAQuorumQueueThatSeemsClassic(t *testing.T) {
 	}
 }
 
+func TestMessageThatMayBePastTheLimitIsNeverRequeued(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		limit, count int64
+		needsCopy    bool
+	}{
+		"a low count":         {limit: 20, count: 9},
+		"past the limit":      {limit: 20, count: 21, needsCopy: true},
+		"past a low limit":    {limit: 2, count: 3, needsCopy: true},
+		"past a hidden limit": {limit: declare.NoDeliveryLimit, count: 11, needsCopy: true},
+	} {
+		info := declare.QueueInfo{Arguments: amqp.Table{"x-delivery-limit": c.limit}}
+		traits := newQueueTraits(info, "4.3.6", new(Config))
+		j := &job{raw: amqp.Delivery{Redelivered: true, Headers: amqp.Table{"x-delivery-count": c.count}}}
+		assert.Equal(t, c.needsCopy, traits.needsCopy(j), name)
+		assert.Equal(t, !c.needsCopy, traits.requeueIsFree(&j.raw), name)
+	}
+}
+
 func TestPrefetchSuitsTheQueueAndTheRate(t *testing.T) {
 	t.Parallel()
 	const s = time.Second

@@ -60,6 +60,7 @@ var assumptions = []struct{ behaviour, test string }{
 	{"the oldest consumer is the single active one until it cancels", "TestBrokerActivatesTheNextConsumerAtACancel"},
 	{"a nack and a closed channel requeue to the front", "TestBrokerRequeuesToTheFrontAndCountsDeliveries"},
 	{"a quorum queue counts a closed channel, and before 4.3 a nack", "TestBrokerRequeuesToTheFrontAndCountsDeliveries"},
+	{"from 4.3 on, even a nack deletes a dead letter that is past the limit", "TestBrokerDeletesADeadLetterPastTheLimitAtANack"},
 	{"the broker takes messages back by a cancel, or by closing their channel", "TestFaultConsumerTimeoutOfTheBroker"},
 	{"a lost connection requeues its messages", "TestConsumerLosesItsConnection"},
 	{"channel.flow is answered after earlier acknowledgements", "TestConsumerStopsAfterItsAcknowledgements"},

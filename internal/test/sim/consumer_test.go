@@ -69,6 +69,30 @@ func (s workSite) send(n int) {
 	synctest.Wait()
 }
 
+// sendCounted declares the work queue, and adds n messages that have a delivery count already.
+func (s workSite) sendCounted(n, count int) {
+	var declared bool
+	s.broker.update(func() { declared = s.broker.queues[workQueue] != nil })
+	if !declared {
+		_, stop := s.run(untilInterrupted)
+		stop()
+	}
+	s.broker.update(func() { s.broker.initialCount = count })
+	s.send(n)
+}
+
+// countRequeued returns how often a message with at least this count has gone back into its queue.
+func (s workSite) countRequeued(count int) (n int) {
+	s.broker.update(func() {
+		for _, d := range s.checker.deliveries {
+			if !d.requeuedAt.IsZero() && d.deliveryCount >= count {
+				n++
+			}
+		}
+	})
+	return n
+}
+
 // count returns the numbers of ready and unacknowledged messages in the work queue.
 func (s workSite) count() (ready, unacked int) {
 	synctest.Wait()
