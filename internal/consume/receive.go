@@ -31,8 +31,8 @@ func (c *Subscriber) takeSlot(ctx context.Context, s *subscription) (ok bool, _ 
 // quietPeriod is how long to wait for a delivery before assuming that no more are in flight.
 const quietPeriod = 100 * time.Millisecond
 
-// next returns the next message to handle, or an error if the channel has closed. If it returns
-// neither, ctx has ended, or a cancelled or draining subscription is empty.
+// next returns the next message to handle, or an error if the channel has closed or is clogged. If
+// it returns neither, ctx has ended, or a cancelled or draining subscription is empty.
 func (c *Subscriber) next(ctx context.Context, s *subscription, wake wakeup) (*job, error) {
 	for deliveries := s.deliveries; ctx.Err() == nil; {
 		if s.contexts.Channel.Err() != nil {
@@ -46,6 +46,8 @@ func (c *Subscriber) next(ctx context.Context, s *subscription, wake wakeup) (*j
 		case len(s.inbox.jobs) > 0:
 			poll = time.After(quietPeriod / 2)
 		case s.scheduler.Len() > 0:
+		case c.isClogged(s):
+			return nil, errClogged
 		case deliveries == nil:
 			return nil, nil //nolint:nilnil // see above
 		case s.draining && !s.cancelled.Load():
@@ -68,6 +70,7 @@ func (c *Subscriber) next(ctx context.Context, s *subscription, wake wakeup) (*j
 				c.screen(s, raw)
 			}
 		case <-poll:
+		case <-c.stallChanged:
 		case <-s.contexts.Channel.Done():
 		case <-ctx.Done():
 		}

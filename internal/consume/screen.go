@@ -146,6 +146,7 @@ func (c *Subscriber) sendAway(s *subscription, j *job, turnEnded <-chan struct{}
 			}
 			j.onSettled = s.inbox.burst.beginLeaving()
 		}
+		defer c.watchCopy(s)()
 		settle(c.messageOf(j))
 	})
 }
