@@ -45,6 +45,13 @@ func newQueueTraits(info declare.QueueInfo, brokerVersion string, config *Config
 	timeoutMillis, _ := table.Integer(info.Arguments["x-consumer-timeout"])
 	preserveOrder := singleActive || mayNeedOrder
 	limit, chosen := deliveryLimit(info)
+	queue := poison.Queue{
+		Limit:       limit,
+		DeadLetters: chosen && info.Arguments["x-dead-letter-exchange"] != nil,
+		Ordered:     preserveOrder && config.Concurrency == 1,
+		Patient:     singleActive && config.Concurrency == 1 && !config.ByKey,
+		Prefetch:    config.Prefetch,
+	}
 	return queueTraits{
 		singleActive:         singleActive,
 		maybeSingleActive:    singleActive || argumentsUnknown,
@@ -53,15 +60,10 @@ func newQueueTraits(info declare.QueueInfo, brokerVersion string, config *Config
 		consumerTimeout:      time.Duration(timeoutMillis) * time.Millisecond,
 		seemsClassic:         info.Classic,
 		nackIsFree:           version.NackSkipsDeliveryLimit(brokerVersion),
-		nearLimitCount:       nearLimitCount(info, brokerVersion),
+		nearLimitCount:       nearLimitCount(info, brokerVersion, queue),
 		deadLettersKeepCount: !version.Before(brokerVersion, 4, 3, 0),
 		maxFlightTime:        min(maxFlightTime, config.ShutdownTimeout/4),
-		poison: poison.Queue{
-			Limit:       limit,
-			DeadLetters: chosen && info.Arguments["x-dead-letter-exchange"] != nil,
-			Ordered:     preserveOrder && config.Concurrency == 1,
-			Prefetch:    config.Prefetch,
-		},
+		poison:               queue,
 	}
 }
 
@@ -110,7 +112,7 @@ func deliveryLimit(info declare.QueueInfo) (limit int64, chosen bool) {
 	return limit, true
 }
 
-func nearLimitCount(info declare.QueueInfo, brokerVersion string) int64 {
+func nearLimitCount(info declare.QueueInfo, brokerVersion string, queue poison.Queue) int64 {
 	switch {
 	case !version.NackSkipsDeliveryLimit(brokerVersion):
 		// No message needs special care, because before RabbitMQ 4.3 a nack counts towards the limit
@@ -119,8 +121,6 @@ func nearLimitCount(info declare.QueueInfo, brokerVersion string) int64 {
 	case info.Arguments == nil || info.Classic:
 		return 1 // the delivery limit is unknown; mayCount exempts a queue that is really classic
 	default:
-		// Be cautious, because a policy can lower the delivery limit.
-		limit, _ := deliveryLimit(info)
-		return min(limit, poison.DefaultLimit)/2 - 1
+		return queue.ResetCount() - 1
 	}
 }

@@ -29,7 +29,7 @@ func TestDeliveryLimitOfAQueue(t *testing.T) {
 		"nacks count":       {plain, "4.0.5", 10, never, false},
 		"the default limit": {plain, "4.3.6", 10, 9, true},
 		"unknown arguments": {declare.QueueInfo{}, "4.3.6", 10, 1, true},
-		"the lowest limit":  {limited(0), "4.3.6", 1, -1, true},
+		"the lowest limit":  {limited(0), "4.3.6", 1, 0, true},
 		"a low limit":       {limited(6), "4.3.6", 3, 2, true},
 		"a high limit":      {limited(100), "4.3.6", 10, 9, true},
 		"a negative limit":  {limited(-1), "4.3.6", 10, 9, true},
@@ -119,6 +119,18 @@ func TestPrefetchSuitsTheQueueAndTheRate(t *testing.T) {
 		assert.Equal(t, c.wait, got.maxPermitWait, name)
 		assert.Equal(t, c.window, got.maxPrefetchWindow, name)
 	}
+}
+
+func TestOnlyAKnownOrderIsWorthHigherCounts(t *testing.T) {
+	t.Parallel()
+	resetCount := func(arguments amqp.Table, config Config) int64 {
+		return newQueueTraits(declare.QueueInfo{Arguments: arguments}, "4.3.6", &config).poison.ResetCount()
+	}
+	singleActive := amqp.Table{declare.SingleActive: true}
+	assert.EqualValues(t, 15, resetCount(singleActive, Config{Concurrency: 1}))
+	assert.EqualValues(t, 10, resetCount(singleActive, Config{Concurrency: 2}))
+	assert.EqualValues(t, 10, resetCount(singleActive, Config{Concurrency: 1, ByKey: true}))
+	assert.EqualValues(t, 10, resetCount(nil, Config{Concurrency: 1}), "unknown arguments")
 }
 
 func TestOrderIsPreservedIfAQueueMayNeedIt(t *testing.T) {

@@ -41,21 +41,26 @@ type Queue struct {
 	// DeadLetters is true if the queue's owner has chosen Limit, and a dead-letter exchange.
 	DeadLetters bool
 	// Ordered is true if messages must start one at a time, in the order of the queue.
-	Ordered  bool
+	Ordered bool
+	// Patient is true if the queue is Ordered, and its arguments are known; see patience.go.
+	Patient  bool
 	Prefetch int
 }
 
 // ResetCount returns the delivery count from which even a message that is not to blame is replaced
-// by a copy. The count is at most half of DefaultLimit, because a policy can lower the limit.
-func (q Queue) ResetCount() int64 { return max(min(q.Limit, DefaultLimit)/2, 1) }
+// by a copy. Unless the queue is Patient, the count is at most half of DefaultLimit, because a
+// policy can lower the limit.
+func (q Queue) ResetCount() int64 { return max(min(q.Limit, DefaultLimit)/2, q.patientResetCount(), 1) }
 
-func (q Queue) suspectCount() int64 { return min(q.ResetCount(), suspectCount) }
+func (q Queue) suspectCount() int64 {
+	return max(min(q.ResetCount(), suspectCount), q.patientResetCount()-suspectLead)
+}
 
 func (q Queue) fatalCrashes() int64 {
 	if q.DeadLetters {
 		return max(q.Limit+1-q.suspectCount(), 1) // as many deliveries as the broker would allow
 	}
-	return min(max(q.Limit-1, 1), fatalCrashes)
+	return min(max(q.Limit-1, 1), fatalCrashes, maxCrashes-q.suspectCount())
 }
 
 // maxBlamed returns how many messages can have killed the previous process. They are the first to

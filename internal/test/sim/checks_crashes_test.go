@@ -14,6 +14,7 @@ const (
 	// defaultDeliveryLimit stands for RabbitMQ's default, or for a policy that no consumer sees.
 	defaultDeliveryLimit = 20
 	maxCrashes           = 10 // that a single killer can cause
+	maxOrderedCrashes    = 17 // the same at a single active consumer
 	firstSuspectCount    = 5  // a message with this count can lose its place
 )
 
@@ -48,7 +49,11 @@ func (c *checker) died(process *client) {
 	}
 	s := c.scenario
 	mayLoseCount := s.version == oldVersion && s.rateInterval > 0 // by going to the end of its queue
-	if s.hasOnlyOneKiller() && !mayLoseCount && c.crashes > maxCrashes {
+	allowed := maxCrashes
+	if s.singleActive {
+		allowed = maxOrderedCrashes
+	}
+	if s.hasOnlyOneKiller() && !mayLoseCount && c.crashes > allowed {
 		c.history.failf("a single killer has caused %d crashes", c.crashes)
 	}
 }
