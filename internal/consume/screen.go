@@ -39,7 +39,7 @@ func (t queueTraits) historyOf(raw *amqp.Delivery) poison.Message {
 			m.Earlier = 0
 		}
 		if death.Reason == "delivery_limit" {
-			m.InheritsCount = t.deadLettersKeepCount
+			m.InheritsCount = t.deadLettersShowCount
 		}
 	}
 	return m

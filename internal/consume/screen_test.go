@@ -189,7 +189,7 @@ func TestCountOfAnotherQueueMakesNoSuspect(t *testing.T) {
 	t.Parallel()
 	death := wire.Death{Queue: "work", Reason: "delivery_limit", Count: 1}
 	raw := &amqp.Delivery{Redelivered: true, Headers: amqp.Table{"x-delivery-count": int64(6), "x-death": []any{death.Table()}}}
-	for version, isSuspect := range map[string]bool{"4.0.5": true, "4.3.6": false} {
+	for version, isSuspect := range map[string]bool{"3.10.8": true, "4.0.5": false, "4.3.6": false} {
 		traits := newQueueTraits(declare.QueueInfo{}, version, &Config{Prefetch: 1})
 		judge := poison.Judge{Process: new(poison.Process)}
 		v := judge.Decide(traits.poison, traits.historyOf(raw), time.Now())

@@ -30,7 +30,8 @@ type queueTraits struct {
 	nackIsFree     bool  // on this broker, a nack never counts towards a delivery limit
 	nearLimitCount int64 // from this x-delivery-count on, a message is near the delivery limit
 
-	deadLettersKeepCount bool          // on this broker, a dead letter arrives with its old x-delivery-count
+	deadLettersShowCount bool          // on this broker, a dead letter arrives with its old x-delivery-count
+	deadLettersKeepCount bool          // and that count is held against the new queue's limit
 	maxFlightTime        time.Duration // leaves most of a shutdown for the copies of such messages
 	poison               poison.Queue
 }
@@ -61,6 +62,7 @@ func newQueueTraits(info declare.QueueInfo, brokerVersion string, config *Config
 		seemsClassic:         info.Classic,
 		nackIsFree:           version.NackSkipsDeliveryLimit(brokerVersion),
 		nearLimitCount:       nearLimitCount(info, brokerVersion, queue),
+		deadLettersShowCount: !version.Before(brokerVersion, 4, 0, 0),
 		deadLettersKeepCount: !version.Before(brokerVersion, 4, 3, 0),
 		maxFlightTime:        min(maxFlightTime, config.ShutdownTimeout/4),
 		poison:               queue,

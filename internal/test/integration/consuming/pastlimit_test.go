@@ -19,7 +19,7 @@ import (
 func newDeadLetterService(t *testing.T, n int, flags ...string) *service {
 	t.Helper()
 	if version.Before(brokertest.For(t).Broker.Version(), 4, 3, 0) {
-		t.Skip("before RabbitMQ 4.3, a dead letter loses its delivery count")
+		t.Skip("before RabbitMQ 4.3, the old count of a dead letter means nothing to its new queue")
 	}
 	s := newService(t, brokertest.VHost(t), strict(flags...))
 	conn := fixture.OpenConnection(t, s.url)
