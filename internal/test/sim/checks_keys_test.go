@@ -24,6 +24,7 @@ type consumerKey struct {
 type keyState struct {
 	running                    int
 	availableAt, unavailableAt time.Time // the latest results
+	succeededAt                time.Time
 	waits                      []keyWait
 
 	heldSince     time.Time      // zero without a hold
@@ -108,6 +109,9 @@ func (c *checker) keyCallEnded(consumer *client, d *deliveryState, r result, wai
 	if probed {
 		k.probe = nil
 	}
+	if r == resultSuccess {
+		k.succeededAt = time.Now()
+	}
 	if r != resultUnavailable {
 		k.availableAt = time.Now()
 		return
@@ -120,12 +124,12 @@ func (c *checker) keyCallEnded(consumer *client, d *deliveryState, r result, wai
 	k.unavailableAt, k.waits = time.Now(), append(k.waits, keyWait{time.Now(), wait, d})
 }
 
-// checkSpared checks that Unavailable uses a further attempt of a message only if its consumer has
-// found the key available since the message's last failure.
+// checkSpared checks that Unavailable uses a further attempt of a message only if a call for its key
+// has succeeded in its consumer since the message's last failure.
 func (c *checker) checkSpared(d *deliveryState, stored message) {
 	last, failedBefore := d.header.headers[ladder.HeaderFailureLast].(int64)
 	counted := stored.header.headers[ladder.HeaderFailureLast] != last && !failedBeforeDeadline(stored)
-	if failedBefore && counted && d.unavailable != 0 && d.keyState != nil && d.keyState.availableAt.UnixMilli() < last {
+	if failedBefore && counted && d.unavailable != 0 && d.keyState != nil && d.keyState.succeededAt.UnixMilli() < last {
 		c.history.failf("%v used another attempt in one outage of its key", d)
 	}
 }
@@ -167,7 +171,9 @@ func (c *checker) consumerStopped(consumer *client) {
 
 // checkStaysSubscribed checks that a key's hold is not the reason for a cancel.
 func (c *checker) checkStaysSubscribed(ch *channel) {
-	if s := c.scenario; s.hasKeys() && s.rateInterval == 0 && !s.has(pause) {
+	s := c.scenario
+	copiesMayStall := s.mayHaveSuspects() && s.has(brokerEvents...)
+	if s.hasKeys() && s.rateInterval == 0 && !s.has(pause) && !copiesMayStall {
 		c.history.failf("%v left its queue without a pause or a rate limit", ch)
 	}
 }

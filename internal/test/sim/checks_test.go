@@ -47,6 +47,8 @@ type checker struct {
 	crashes        int               // the processes that have died
 	lastEventAt    time.Time         // when the latest event began
 	firstRecovery  time.Time         // when the first outage of a key ends
+
+	postponedInOutage int // each such result can end the holding back
 }
 
 // A messageState describes a message with all its copies.
@@ -346,12 +348,14 @@ func (c *checker) checkAttempt(d *deliveryState, got int) {
 		d.attempt++
 	}
 	d.unavailable = 0
-	switch s := c.scenario; {
+	outages := c.scenario.count(outage, throttling, keyOutage, keyThrottling, keyHang)
+	holds := c.consumerRuns()*outages + c.postponedInOutage
+	switch {
 	case d.mustFail || got > maxAttempts:
 		c.history.failf("%v reached a handler, but belongs in the failed queue", d)
 	case got != d.attempt:
 		c.history.failf("%v has attempt %d instead of %d", d, got, d.attempt)
-	case len(c.outageAttempts[d.key]) > holdThreshold*c.consumerRuns()*s.count(outage, throttling, keyOutage, keyThrottling, keyHang):
+	case len(c.outageAttempts[d.key]) > holdThreshold*holds:
 		c.history.failf("%v used an attempt while its consumer should have held back", d)
 	}
 }

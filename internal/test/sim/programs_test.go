@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
@@ -56,8 +55,7 @@ func (s *simulation) publish(p *ladder.Publisher, batch []plannedMessage) {
 	messages := make([]ladder.Message, len(batch))
 	s.broker.update(func() {
 		for i, m := range batch {
-			content := amqp.Publishing{MessageId: s.messageID(m.name), Body: []byte(m.name)}
-			messages[i] = ladder.Message{Destination: m.destination(), Delay: m.delay, Publishing: content}
+			messages[i] = ladder.Message{Destination: m.destination(), Delay: m.delay, Publishing: s.contentOf(m)}
 			if s.deadlines {
 				messages[i].Deadline = time.Now().Add(m.delay + s.maxAge)
 			}
@@ -296,6 +294,9 @@ func (s *simulation) handler(consumer *client) ladder.Handler {
 		s.whileAlive(consumer, func() {
 			s.history.addf("%s (delivery %d) starts attempt %d in %s", m.name, number, d.Attempt, consumer.name)
 			s.checker.handlerStarted(consumer, d)
+			if s.followUps {
+				s.passOn(ctx, d)
+			}
 		})
 		if s.deafHandlers {
 			var cancel context.CancelFunc
@@ -339,10 +340,14 @@ func keepOnlyDeadline(ctx context.Context) (context.Context, context.CancelFunc)
 
 func (s *simulation) nextResult(ctx context.Context, m plannedMessage) (r result, wait time.Duration) {
 	used, trouble := s.usedResults[m.name], s.troubles[m.key]
+	isDown := s.outage.active() || trouble.outage.active()
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled):
 		return resultInterrupted, 0
-	case s.outage.active(), trouble.outage.active():
+	case isDown && m.isAsleep:
+		s.checker.postponedInOutage++
+		return resultRetryAfter, quietHoursDelay
+	case isDown:
 		return resultUnavailable, 0
 	case s.throttling.active(), trouble.throttling.active():
 		return resultUnavailable, max(s.throttling.remaining(), trouble.throttling.remaining())

@@ -39,6 +39,7 @@ type simulation struct {
 	usedResults               map[string]int         // by message
 	processes                 map[int]*client        // by replica
 	troubles                  map[string]*keyTrouble // by key
+	followUpState             followUpState
 }
 
 type keyTrouble struct{ outage, throttling, hang period }
@@ -49,6 +50,7 @@ func newSimulation(t *testing.T, sc *scenario, h *history) *simulation {
 	h.began = time.Now()
 	s := &simulation{scenario: sc, t: t, ladder: l, history: h, checker: newChecker(sc, h), usedResults: map[string]int{}}
 	s.processes = map[int]*client{}
+	s.followUpState = followUpState{keyOf: map[string]string{}, nameOf: map[string]string{}}
 	s.troubles = map[string]*keyTrouble{"": {}}
 	for _, key := range sc.keys {
 		s.troubles[key] = new(keyTrouble)

@@ -34,6 +34,7 @@ type scenario struct {
 	surroundings
 	features
 	crashes
+	habits
 
 	version               string
 	confirmDelay          time.Duration
@@ -72,6 +73,7 @@ type plannedMessage struct {
 
 	hasNewDestination bool
 	kills             bool // its handler ends the process
+	isAsleep          bool // see habits.quietHours
 }
 
 // A result is how a call of the handler ends.
@@ -146,6 +148,7 @@ func newScenario(seed int) *scenario {
 	s.addFeatures(seed)
 	s.addCrashes(seed)
 	s.addHolding(seed)
+	s.addHabits(seed)
 	return s
 }
 
@@ -343,6 +346,7 @@ func (s *scenario) String() string {
 	fmt.Fprintf(&text, "  programs:  %s\n", s.surroundings.describe())
 	fmt.Fprintf(&text, "  features:  %s\n", s.features.describe())
 	fmt.Fprintf(&text, "  crashes:   %s\n", s.crashes.describe())
+	fmt.Fprintf(&text, "  habits:    %s\n", s.habits.describe())
 	if s.hasKeys() {
 		fmt.Fprintf(&text, "  keys:      %d, prefetch %d, delivery limit %d, a timeout returns %s\n", len(s.keys), s.prefetch, s.deliveryLimit, s.timeoutResult)
 	}

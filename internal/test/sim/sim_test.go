@@ -9,8 +9,8 @@
 // A seed does not decide the order of goroutines or the library's jitter, so it can take several
 // runs to repeat a failure.
 //
-// scenario_test.go, surroundings_test.go, features_test.go, crashes_test.go and
-// holdingfaults_test.go draw a short scenario, and traffic_test.go draws a long one with steady
+// scenario_test.go, surroundings_test.go, features_test.go, crashes_test.go, holdingfaults_test.go
+// and habits_test.go draw a short scenario, and traffic_test.go draws a long one with steady
 // traffic. run_test.go runs both kinds, and checks_test.go has the invariants. The other files named
 // checks_ add those for keys, stops, crashes, lateness, age, fairness and holding queues.
 // assumptions_test.go lists what the fake broker assumes about RabbitMQ, and what it leaves out.
