@@ -73,6 +73,31 @@ func thirdAttempt() *amqp.Delivery {
 	return &amqp.Delivery{RoutingKey: "order", Headers: headers}
 }
 
+func TestWhichMessagesAskToCarryTheirDestination(t *testing.T) {
+	t.Parallel()
+	p, _ := recordedPublisher(t, Config{})
+	retryOf := func(destination string) *amqp.Delivery {
+		return &amqp.Delivery{Headers: amqp.Table{HeaderDestination: destination}}
+	}
+	retries := p.ladder.RetryDestination("work")
+	for name, c := range map[string]struct {
+		message wire.Republished
+		key     string
+	}{
+		"moved":                     {wire.Republished{Delivery: new(amqp.Delivery), Destination: "mail"}, "mail"},
+		"moved retry":               {wire.Republished{Delivery: retryOf("mail"), Destination: retries}, "mail"},
+		"retry with its first keys": {wire.Republished{Delivery: thirdAttempt(), Destination: retries}, ""},
+		"too long for a key":        {wire.Republished{Delivery: retryOf(strings.Repeat("x", 256)), Destination: retries}, ""},
+		"only a retry destination":  {wire.Republished{Delivery: new(amqp.Delivery), Destination: retries}, ""},
+		"for an exchange":           {wire.Republished{Delivery: new(amqp.Delivery), Destination: entry.ExchangeAddress("shop")}, ""},
+		"parked":                    {wire.Republished{Delivery: new(amqp.Delivery), Destination: "mail", Target: wire.ToParking}, ""},
+	} {
+		out := p.builder.rebuildForOperator(t.Context(), c.message)
+		assert.Equal(t, c.key, out.destinationKey, name)
+		assert.Equal(t, c.key != "", out.WantsBCC, name)
+	}
+}
+
 func TestWhereAnOperatorsMessageGoes(t *testing.T) {
 	t.Parallel()
 	const prefix = "ladder.4x1s."

@@ -135,3 +135,6 @@ const maxRetryHeadersSize = maxReasonBytes + 2*maxShortString + 512
 
 // maxStampSize bounds the bytes that Stamp adds, including the copy of Expiration in x-death.
 const maxStampSize = 80
+
+// bccOverhead bounds the bytes of a header BCC with one key, without that key.
+const bccOverhead = 16

@@ -9,6 +9,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rabbitladder/ladder/internal/confirm"
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
@@ -94,7 +95,11 @@ func (g *optionalPermissions) recordResult(out *outgoing, err error, logger *slo
 		out.original.userPermission.refused.Store(true)
 		return true
 	}
-	if out.needsTopicPermission() && len(out.bccKeys()) > 0 && errors.Is(err, ErrAccessRefused) {
+	hasOriginalKeys := out.needsTopicPermission() && len(out.bccKeys()) > 0
+	mayRefuseKeys := hasOriginalKeys && errors.Is(err, ErrAccessRefused)
+	mayRefuseDestination := out.WantsBCC && out.carriesDestination() && confirm.RefusesTopic(err)
+	if mayRefuseKeys || mayRefuseDestination {
+		out.WantsBCC = false
 		out.original.keys = nil
 		out.original.keysErr = err
 		return true
@@ -111,8 +116,8 @@ func (g *optionalPermissions) recordAccepted(out *outgoing, logger *slog.Logger)
 	}
 	// Only a success without the keys proves that they have caused the refusal.
 	if out.original.keysErr != nil && !g.bcc.refused.Swap(true) {
-		logger.Warn("ladder: a topic permission keeps retries from carrying their first routing key, so the dead-letter exchange "+
-			"of their queue may drop them; allow these keys, or give the queue a dead-letter routing key", "error", out.original.keysErr)
+		logger.Warn("ladder: a topic permission keeps retries or other messages from carrying their first routing key, so the "+
+			"dead-letter exchange of their queue may drop them; allow these keys, or give the queue a dead-letter routing key", "error", out.original.keysErr)
 	}
 }
 

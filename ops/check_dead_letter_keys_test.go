@@ -31,6 +31,35 @@ func TestDestinationsOfAnExchangeLoseNoKeyInItsNamesake(t *testing.T) {
 	}
 }
 
+func TestWhichDestinationsReachADeadLetterQueue(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{Levels: 3})
+	require.NoError(t, err)
+	for _, c := range []struct {
+		destination, kind, binding string
+		isLost                     bool
+	}{
+		{"order.paid", "direct", "order.paid", false},
+		{"order.paid", "direct", "order.*", true},
+		{"order.paid", "topic", "order.*", false},
+		{"order.paid", "topic", "invoice.*", true},
+		{"order.1", "topic", "order.*", true},
+		{"order.1", "topic", "#.order.*", false},
+	} {
+		d := &diagnosis{ladder: l, snapshot: snapshot.New()}
+		d.snapshot.Bindings[l.DeliveryExchange()] = []management.Binding{{Destination: "shop", DestinationType: "queue", Key: "*.*.*." + c.destination}}
+		d.snapshot.DeadLetterRoutes = snapshot.DeadLetterRoutes{
+			Queues: map[string]snapshot.DeadLetteringQueue{"shop": {Exchange: "dead"}},
+			Exchanges: map[string]snapshot.DeadLetterExchange{"dead": {
+				Exchange: management.Exchange{Name: "dead", Type: c.kind},
+				Bindings: []management.Binding{{Destination: "dead", DestinationType: "queue", Key: c.binding}},
+			}},
+		}
+		d.checkDeadLetterKeys()
+		assert.Equal(t, c.isLost, len(d.findings) > 0, "%+v", c)
+	}
+}
+
 func TestKeysOfASplitterAreNoOriginalKeys(t *testing.T) {
 	t.Parallel()
 	l, err := ladder.New(ladder.Config{Levels: 3})

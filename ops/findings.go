@@ -170,7 +170,7 @@ const (
 	// is a topic binding that also matches the ladder's routing key, such as "*.*.#".
 	DestinationOverlap Code = "destination-overlap"
 	// DeadLetterKeyLost is a bound queue that has no dead-letter routing key, and whose
-	// dead-letter exchange cannot route the keys that the ladder gives to its messages.
+	// dead-letter exchange can route neither the destination of its messages, nor the ladder's keys.
 	DeadLetterKeyLost Code = "dead-letter-key-lost"
 	// DeadLetterQueueMissing is a consumer's queue that dead-letters through the default exchange
 	// into a queue that does not exist.

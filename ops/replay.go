@@ -17,6 +17,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/journal"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/setting"
+	"github.com/rabbitladder/ladder/internal/table"
 	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/ops/internal/backpressure"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
@@ -245,9 +246,7 @@ func (p *replayer) send(ctx context.Context, r *reader.Reader, outgoing []*repla
 		return nil
 	}
 	for i, m := range messages {
-		// A temporary exchange preserves the routing key. A consumer can take that key for the
-		// destination, so use the exchange only if key and destination are equal.
-		if key := m.Delivery.RoutingKey; m.Target == wire.ToQueue && key == m.Destination && needsReplayExchange(&m) {
+		if m.Target == wire.ToQueue && needsReplayExchange(&m) {
 			var err error
 			if messages[i].Exchange, err = p.exchanges.For(ctx, p.limiter.Session(), m.Queue); err != nil {
 				return err
@@ -292,10 +291,15 @@ func (p *replayer) recordSent(messages []*replayMessage, errs []error, sent time
 	}
 }
 
-// needsReplayExchange reports whether a message would lose its routing key or CC keys if it were
-// published through the default exchange.
+// needsReplayExchange reports whether a message needs its destination as its routing key, or its CC
+// keys, for the dead-letter exchange of its queue. The default exchange would lose them.
 func needsReplayExchange(m *wire.Republished) bool {
 	origin, _ := wire.ParseOrigin(m.Delivery.Headers, m.Destination)
+	if m.Delivery.RoutingKey != m.Destination {
+		// A consumer can take the routing key for the destination, so no other key is kept.
+		isKey := m.Destination != "" && len(m.Destination) <= table.MaxShortString && !entry.IsRetry(m.Destination)
+		return !origin.Routed && isKey && m.Destination != m.Queue
+	}
 	losesKey := m.Delivery.Exchange != "" && m.Delivery.RoutingKey != m.Queue
 	return losesKey || len(origin.CC) > 0 || m.Delivery.Headers["CC"] != nil
 }

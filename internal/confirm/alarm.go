@@ -2,6 +2,7 @@ package confirm
 
 import (
 	"context"
+	"errors"
 	"sync"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -34,7 +35,7 @@ func (c *connection) startAlarmCheck(exchange, key string) {
 	if c.alarm == nil {
 		return
 	}
-	check := func(ch *amqp.Channel) error { return publishAndRollBack(ch, exchange, key) }
+	check := func(ch *amqp.Channel) error { return publishAndRollBack(ch, exchange, key, amqp.Publishing{}) }
 	c.alarm.start.Do(func() {
 		go func() {
 			defer close(c.alarm.done)
@@ -43,12 +44,20 @@ func (c *connection) startAlarmCheck(exchange, key string) {
 	})
 }
 
-func publishAndRollBack(ch *amqp.Channel, exchange, key string) error {
+// publishAndRollBack makes the broker read and check a message, which no queue gets.
+func publishAndRollBack(ch *amqp.Channel, exchange, key string, msg amqp.Publishing) error {
+	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 	if err := ch.Tx(); err != nil {
 		return err
 	}
-	if err := ch.Publish(exchange, key, false, false, amqp.Publishing{}); err != nil {
+	if err := ch.Publish(exchange, key, false, false, msg); err != nil {
 		return err
 	}
-	return ch.TxRollback()
+	err := ch.TxRollback()
+	if errors.Is(err, amqp.ErrClosed) { // a refusal can close the channel before the rollback is sent
+		if reason := <-closed; reason != nil {
+			return reason
+		}
+	}
+	return err
 }

@@ -53,6 +53,8 @@ type Message struct {
 	// Alone sends the message on an isolated channel while no other is in flight there, so that a
 	// refusal affects no other message. See connection.mustGoAlone for the other cases.
 	Alone bool
+	// WantsBCC says that Path.Stamp adds an optional header BCC if MayAddBCC reports true.
+	WantsBCC bool
 	// Enqueued, if not nil, receives one value when the message is queued for writing. To keep
 	// messages in order, wait for that value before sending the next message. Enqueued must have
 	// room for the value.
@@ -73,6 +75,7 @@ type Message struct {
 	behindOthers   bool      // the last attempt found other messages on its channel
 	returnedBefore bool
 	suspicion      suspicion
+	bccTest        *bccTest // for the last attempt, or nil
 }
 
 // A Relay is a caller that needs to know the outcome of each message, even if a queue is slow. Its

@@ -32,12 +32,18 @@ type connection struct {
 
 	mu               sync.Mutex // guards the fields below
 	channels         map[channelKey]*publishChannel
-	roundTripDone    chan struct{} // the newest result of nextRoundTrip
-	roundTripPending bool          // that round trip has not begun yet
+	bccTests         map[string]*bccTest // by exchange
+	roundTripDone    chan struct{}       // the newest result of nextRoundTrip
+	roundTripPending bool                // that round trip has not begun yet
 }
 
 func newConnection(s *session.Session, config Config) *connection {
-	c := &connection{session: s, config: config, channels: make(map[channelKey]*publishChannel)}
+	c := &connection{
+		session:  s,
+		config:   config,
+		channels: make(map[channelKey]*publishChannel),
+		bccTests: make(map[string]*bccTest),
+	}
 	var lowered <-chan struct{}
 	c.maxChannels, lowered = s.ChannelLimit()
 	go func() {
@@ -100,6 +106,7 @@ func (c *connection) sendOnce(ctx context.Context, m *Message) (retry bool, err 
 	// Don't wait yet, so that the messages of a batch share a round trip, and channels open meanwhile.
 	binding := c.session.BindRoute(m.Setup, m.Key) //nolint:contextcheck // other messages share the work
 	pc := c.channelFor(m)
+	m.bccTest = pc.bccTestFor(m) //nolint:contextcheck // other messages share the test
 	outcome := pc.send(ctx, m)
 	if outcome != confirmed && m.Setup.Exchange(m.Exchange).Optional && rerouteIfRefused(m, pc, outcome) {
 		return true, nil
@@ -141,15 +148,20 @@ func (pc *publishChannel) whyUnsent(m *Message, binding <-chan struct{}) error {
 		return errDeclaring
 	case pc.isBacklogFor(m):
 		return ErrBacklog
-	case !isClosed(pc.opened):
+	case !pc.isOpenFor(m):
 		return errOpeningChannel
 	}
 	return nil
 }
 
+// isOpenFor reports whether the channel is open, and the message's BCC test has ended.
+func (pc *publishChannel) isOpenFor(m *Message) bool {
+	return isClosed(pc.opened) && !m.bccTest.isPending()
+}
+
 // isBacklogFor reports whether an unsent message has only waited behind others on this channel.
 func (pc *publishChannel) isBacklogFor(m *Message) bool {
-	if !m.behindOthers || !isClosed(pc.opened) {
+	if !m.behindOthers || !pc.isOpenFor(m) {
 		return false
 	}
 	if m.Relay != nil { // a relay must not take a dead queue for a backlog

@@ -125,6 +125,7 @@ func (pc *publishChannel) send(ctx context.Context, m *Message) outcome {
 	a := &attempt{
 		message:     m,
 		channel:     pc,
+		bccTest:     m.bccTest,
 		deadline:    deadlineOf(ctx),
 		size:        int64(len(m.Publishing.Body)),
 		alone:       pc.window.key.isolated && pc.mustGoAlone(m),
@@ -177,6 +178,7 @@ type attempt struct {
 	body          []byte // a copy, because the write can outlast Send
 	size          int64  // of the body
 	channel       *publishChannel
+	bccTest       *bccTest                   // or nil
 	deadline      *atomic.Pointer[time.Time] // of the caller's context
 	grantedAt     time.Time
 	alone         bool            // no other attempt may be in flight beside this one
@@ -265,6 +267,9 @@ func (a *attempt) write(ctx context.Context) *amqp.DeferredConfirmation {
 	case <-pc.closed:
 		return nil
 	case <-ctx.Done():
+		return nil
+	}
+	if a.bccTest.isPending() && !awaitClosed(a.bccTest.done, ctx.Done()) {
 		return nil
 	}
 	exchange, key, ok := a.claimRoute(ctx)

@@ -32,6 +32,15 @@ func asPublishRefusal(reason error) *amqp.Error {
 // routing key. The key can contain quotes.
 var topicRefusedPattern = regexp.MustCompile(`(?s)^ACCESS_REFUSED - (?:\w+ )?access to topic '(.*)' in exchange '`)
 
+// topicRefusedPrefix is like topicRefusedPattern, but also matches a text that was truncated.
+var topicRefusedPrefix = regexp.MustCompile(`^ACCESS_REFUSED - (?:\w+ )?access to topic '`)
+
+// RefusesTopic reports whether err says that a topic permission forbids one of a message's keys.
+func RefusesTopic(err error) bool {
+	refused := asPublishRefusal(err)
+	return refused != nil && topicRefusedPrefix.MatchString(refused.Reason)
+}
+
 // maxReasonBytes is the length to which RabbitMQ truncates its error texts.
 const maxReasonBytes = 255
 

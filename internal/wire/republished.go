@@ -36,7 +36,7 @@ type Republished struct {
 	// Received is the message as it originally arrived in Queue.
 	Received *amqp.Delivery
 	// Exchange optionally names a replay exchange: a fanout exchange that leads to Queue. Unlike
-	// the default exchange, a replay exchange lets the message keep Delivery.RoutingKey.
+	// the default exchange, a replay exchange lets the message have Destination as its routing key.
 	Exchange string
 	// AllowIncomplete sends the message even if unreadable headers were removed from it.
 	AllowIncomplete bool

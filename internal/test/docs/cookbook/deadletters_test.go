@@ -13,15 +13,16 @@ import (
 )
 
 // This is the advice of "Queues with a dead-letter exchange" in docs/reference/consumers.md.
-func TestFirstDeliveryNeedsAFixedDeadLetterKey(t *testing.T) {
+func TestDeadLetterKeyIsTheDestinationOrFixed(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	ctx := fixture.Unhurried(t)
 	publisher := fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: s.rabbit})
 	s.bind(t, "dead", "invoice")
+	require.NoError(t, s.ch.QueueBind("dead", "billing.dead", "shop", false, nil))
 	for queue, arguments := range map[string]amqp.Table{
 		"by-key":    {"x-dead-letter-exchange": "shop"},
-		"fixed-key": {"x-dead-letter-exchange": "shop", "x-dead-letter-routing-key": "invoice"},
+		"fixed-key": {"x-dead-letter-exchange": "shop", "x-dead-letter-routing-key": "billing.dead"},
 	} {
 		_, err := s.ch.QueueDeclare(queue, true, false, false, false, arguments)
 		require.NoError(t, err)
@@ -30,11 +31,12 @@ func TestFirstDeliveryNeedsAFixedDeadLetterKey(t *testing.T) {
 
 	for _, delay := range []time.Duration{0, time.Millisecond} {
 		require.NoError(t, publisher.PublishDelayed(ctx, "invoice", delay, amqp.Publishing{}))
-		require.NoError(t, s.get(t, "by-key", false).Reject(false))
-		require.NoError(t, s.get(t, "fixed-key", false).Reject(false))
-		dead := s.ladder.ParseDelivery(s.take(t, "dead"))
-		require.NotEmpty(t, dead.Deaths)
-		assert.Equal(t, "fixed-key", dead.Deaths[0].Queue)
+		for _, queue := range []string{"by-key", "fixed-key"} {
+			require.NoError(t, s.get(t, queue, false).Reject(false))
+			dead := s.ladder.ParseDelivery(s.take(t, "dead"))
+			require.NotEmpty(t, dead.Deaths)
+			assert.Equal(t, queue, dead.Deaths[0].Queue)
+		}
 	}
 	assert.Zero(t, fixture.MessageCount(t, s.url, "dead"))
 }

@@ -26,6 +26,10 @@ import (
 // newLadderRefusals is the cost of learning that a ladder does not exist yet.
 const newLadderRefusals = 1
 
+// bccTestAnswers is the cost of testing a topic permission. Most of these answers share their round
+// trips with others.
+const bccTestAnswers = 4
+
 // backgroundAnswers returns the most answers that renewing the ladder's bindings can have caused
 // since a start. Its steps are at least half a second apart, and each may open a channel.
 func backgroundAnswers(since time.Time) int { return 2 * int(time.Since(since)/(time.Second/2)) }
@@ -84,7 +88,7 @@ func TestPublisherStartsInADozenRoundTrips(t *testing.T) {
 		for _, refusals := range []int{newLadderRefusals, 0} {
 			began := time.Now()
 			cost := start(t, l, url)
-			assert.LessOrEqual(t, cost.Answers, 9+backgroundAnswers(began))
+			assert.LessOrEqual(t, cost.Answers, 9+bccTestAnswers+backgroundAnswers(began))
 			assert.Equal(t, refusals, cost.Refusals)
 		}
 	})
@@ -93,7 +97,7 @@ func TestPublisherStartsInADozenRoundTrips(t *testing.T) {
 		l, url := fixture.MustLadder(t, ladder.Config{Levels: 2, Unit: unit}), brokertest.VHost(t)
 		fixture.Declare(t, fixture.Internals.LegacyChain(l), url)
 		cost := start(t, l, url)
-		assert.LessOrEqual(t, cost.Answers, 9)
+		assert.LessOrEqual(t, cost.Answers, 9+bccTestAnswers)
 		assert.Equal(t, 1, cost.Refusals)
 	})
 }

@@ -101,6 +101,38 @@ func TestRetriesAndReplaysReachTheDeadLetterQueue(t *testing.T) {
 	}
 }
 
+func TestMessagesForADestinationReachTheDeadLetterQueue(t *testing.T) {
+	t.Parallel()
+	const destination = "invoice"
+	s := newShop(t, nil)
+	s.routeTo("shop.dead", "direct", destination, "dead", nil)
+	s.putPolicy("dead", "^billing$", 0, map[string]any{"dead-letter-exchange": "shop.dead"})
+	p := fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.ConnectionTo(s.url)})
+	publish := func(body string, delay time.Duration) {
+		require.NoError(t, p.PublishDelayed(testwait.Context(t), destination, delay, amqp.Publishing{Body: []byte(body)}))
+	}
+	arrives := func(body string) {
+		s.kill()
+		dead := s.take("dead")[0]
+		assert.Equal(t, body, string(dead.Body))
+		assert.Equal(t, destination, dead.Destination, body)
+		assert.NotContains(t, dead.Headers, "BCC", body)
+	}
+
+	log := s.leaveRetry(t, s.url, []string{destination}, func() { publish("retried", 0) })
+	assert.NotContains(t, log, "dead-letter-routing-key")
+	arrives("retried")
+
+	s.leaveRetry(t, s.url, []string{destination}, func() { publish("final", 0) })
+	s.replayBilling(1)
+	arrives("final")
+
+	publish("undelayed", 0)
+	arrives("undelayed")
+	publish("delayed", 3*s.ladder.Config().Unit)
+	arrives("delayed")
+}
+
 func TestRetriesAndReplaysKeepTheirCCKeys(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, amqp.Table{"x-dead-letter-exchange": "shop.dead"})
@@ -156,7 +188,7 @@ func TestRetryWithoutItsKeyIsReported(t *testing.T) {
 		destinations []string
 		says         string
 	}{
-		"a destination": {[]string{"order.1"}, "published to its destinations"},
+		"a destination": {[]string{"order.1"}, `their destination as a key, but not one such as "order.1"`},
 		"a bit":         {nil, `not one such as "order.1"`},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -187,15 +219,15 @@ func TestRetryWithoutItsKeyIsReported(t *testing.T) {
 }
 
 // The queue has no Consumer, and so no retries. Its own loop would reject messages.
-func TestFirstDeliveryWithoutItsKeyIsReported(t *testing.T) {
+func TestDestinationWithoutADeadLetterBindingIsReported(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 3, Unit: 20 * time.Millisecond})
 	s.routeTo("shop", "topic", "invoice", "billing", amqp.Table{"x-dead-letter-exchange": "shop.dead"})
-	s.routeTo("shop.dead", "topic", "invoice", "dead", nil)
+	s.routeTo("shop.dead", "direct", "order", "dead", nil)
 	s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(fixture.Unhurried(t), ch, "billing", "invoice") })
-	s.findsSaying(ops.DeadLetterKeyLost, "queue billing", "published to its destinations")
+	s.findsSaying(ops.DeadLetterKeyLost, "queue billing", `no binding matches "invoice"`)
 
-	s.do(func(ch *amqp.Channel) error { return ch.QueueBind("dead", "#.invoice", "shop.dead", false, nil) })
+	s.do(func(ch *amqp.Channel) error { return ch.QueueBind("dead", "invoice", "shop.dead", false, nil) })
 	s.until("the finding is gone", func() bool {
 		return !slices.ContainsFunc(s.inspect().Findings, func(f ops.Finding) bool { return f.Code == ops.DeadLetterKeyLost })
 	})

@@ -3,6 +3,7 @@ package publishing_test
 import (
 	"context"
 	"strings"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -136,6 +137,39 @@ func TestPermissionGrantedToANewLogin(t *testing.T) {
 	b.expire()
 	require.Eventually(t, func() bool { return p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}) == nil }, testwait.Limit, 50*time.Millisecond)
 	got.WaitFor(t, 1)
+}
+
+// A topic permission can allow the ladder's routing keys, but not the destination alone.
+func TestForbiddenBCCKeyFailsNoMessage(t *testing.T) {
+	t.Parallel()
+	restricted := func(t *testing.T, write string) (*ladder.Publisher, *fixture.Arrivals) {
+		t.Helper()
+		l, url, got := fixture.Declared(t)
+		vhost := fixture.VHostOf(t, url)
+		asUser := fixture.AsUser(t, url, ".*", ".*", ".*")
+		require.NoError(t, brokertest.For(t).Broker.PermitTopics(testwait.Context(t), "user-"+vhost, vhost, l.DeliveryExchange(), write, ".*"))
+		return fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(asUser)}), got
+	}
+	t.Run("the first batch keeps its order", func(t *testing.T) {
+		t.Parallel()
+		p, got := restricted(t, `\.work$`)
+		batch := make([]ladder.Message, 200)
+		for i := range batch {
+			batch[i] = ladder.Message{Destination: "work", Publishing: amqp.Publishing{MessageId: strconv.Itoa(i)}}
+		}
+		require.NoError(t, p.PublishBatch(testwait.Context(t), batch))
+		for i, d := range got.WaitFor(t, len(batch)) {
+			require.Equal(t, strconv.Itoa(i), d.MessageId)
+		}
+	})
+	t.Run("only that key is forbidden", func(t *testing.T) {
+		t.Parallel()
+		p, got := restricted(t, `^(?!work$)`)
+		for range 2 {
+			require.NoError(t, p.Publish(testwait.Context(t), "work", amqp.Publishing{}))
+		}
+		got.WaitFor(t, 2)
+	})
 }
 
 // TestForbiddenDestinationAmongOthers publishes to a destination without permission a thousand

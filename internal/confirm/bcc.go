@@ -1,0 +1,62 @@
+package confirm
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// From 4.0.3, RabbitMQ checks each key in the header BCC against the user's topic permission, and
+// closes the channel if one is forbidden. The other messages of that channel would then be sent
+// again, and lose their order. So before a connection's first optional BCC header for an exchange,
+// it publishes an arbitrary key there, in a transaction that is rolled back. That takes one round
+// trip more than the exchange's channel, which opens meanwhile.
+
+// bccTestKey stands for any key. The broker's log shows it if the test is refused.
+const bccTestKey = "ladder-bcc-test"
+
+// A bccTest finds out whether a connection may publish any BCC key to an exchange.
+type bccTest struct {
+	refused atomic.Bool
+	done    chan struct{} // closed when the broker has answered, or the session has ended
+}
+
+// MayAddBCC reports whether Path.Stamp may add the header that WantsBCC has asked for.
+func (m *Message) MayAddBCC() bool { return m.bccTest != nil && !m.bccTest.refused.Load() }
+
+// isPending reports whether messages must still wait for the result. t can be nil.
+func (t *bccTest) isPending() bool { return t != nil && !isClosed(t.done) }
+
+// bccTestFor returns the test of a message's exchange, and starts it if necessary. The result is
+// nil if the message needs no test.
+func (pc *publishChannel) bccTestFor(m *Message) *bccTest {
+	if !m.WantsBCC {
+		return nil
+	}
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
+	t := pc.bccTests[m.Exchange]
+	if t == nil {
+		t = &bccTest{done: make(chan struct{})}
+		pc.bccTests[m.Exchange] = t
+		go pc.runBCCTest(t, m.Exchange, m.Key)
+	}
+	return t
+}
+
+// runBCCTest uses a message's route, for which the user should have permission. Only a topic
+// permission fails the test, because any other error would also meet a message without BCC.
+func (pc *publishChannel) runBCCTest(t *bccTest, exchange, key string) {
+	go pc.awaitResponse(t.done, pc.progress.add(), nil)
+	finish := sync.OnceFunc(func() { close(t.done) })
+	defer finish()
+	msg := amqp.Publishing{Headers: amqp.Table{"BCC": []any{bccTestKey}}}
+	_ = pc.session.DoBestEffort(context.Background(), func(ch *amqp.Channel) error {
+		defer finish() // messages need not wait until the channel is closed
+		err := publishAndRollBack(ch, exchange, key, msg)
+		t.refused.Store(RefusesTopic(err))
+		return err
+	})
+}
