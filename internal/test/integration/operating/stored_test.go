@@ -63,7 +63,9 @@ func TestReplayOfUnusualMessages(t *testing.T) {
 	require.Equal(t, len(sent), result.Done)
 	for range sent {
 		d := fixture.Receive(t, replayed)
-		assert.True(t, assert.ObjectsAreEqual(sent[d.MessageId].Headers, d.Publishing().Headers), d.MessageId)
+		headers := d.Publishing().Headers
+		delete(headers, "ladder.copies") // Publishing adds it
+		assert.True(t, assert.ObjectsAreEqual(sent[d.MessageId].Headers, headers), d.MessageId)
 		assert.Contains(t, []string{key, boundQueue}, d.Destination)
 	}
 }
