@@ -46,17 +46,37 @@ func (pc *publishChannel) bccTestFor(m *Message) *bccTest {
 	return t
 }
 
-// runBCCTest uses a message's route, for which the user should have permission. Only a topic
-// permission fails the test, because any other error would also meet a message without BCC.
+// runBCCTest uses a message's route, for which the user should have permission. After any error
+// that is not about the test's key, the waiting messages get their header, and the next one tests
+// again.
 func (pc *publishChannel) runBCCTest(t *bccTest, exchange, key string) {
 	go pc.awaitResponse(t.done, pc.progress.add(), nil)
-	finish := sync.OnceFunc(func() { close(t.done) })
-	defer finish()
+	var once sync.Once
+	finish := func(err error) {
+		once.Do(func() {
+			defer close(t.done)
+			switch {
+			case mentionsKey(asPublishRefusal(err), bccTestKey):
+				t.refused.Store(true)
+				pc.warnOfRefusedBCC(err)
+			case err != nil:
+				pc.mu.Lock()
+				defer pc.mu.Unlock()
+				delete(pc.bccTests, exchange)
+			}
+		})
+	}
 	msg := amqp.Publishing{Headers: amqp.Table{"BCC": []any{bccTestKey}}}
-	_ = pc.session.DoBestEffort(context.Background(), func(ch *amqp.Channel) error {
-		defer finish() // messages need not wait until the channel is closed
+	finish(pc.session.DoBestEffort(context.Background(), func(ch *amqp.Channel) error {
 		err := publishAndRollBack(ch, exchange, key, msg)
-		t.refused.Store(RefusesTopic(err))
+		finish(err) // messages need not wait until the channel is closed
 		return err
+	}))
+}
+
+func (c *connection) warnOfRefusedBCC(refusal error) {
+	c.bccWarning.Do(func() {
+		c.config.Logger.Warn("ladder: a topic permission keeps messages from carrying their destination as a key, so a dead-letter "+
+			"exchange that routes by key drops them; allow each destination alone and the key "+bccTestKey, "error", refusal)
 	})
 }

@@ -30,6 +30,8 @@ type connection struct {
 	maxChannels    int
 	alarm          *alarmCheck // nil unless the previous connection has ended in an alarm
 
+	bccWarning sync.Once
+
 	mu               sync.Mutex // guards the fields below
 	channels         map[channelKey]*publishChannel
 	bccTests         map[string]*bccTest // by exchange

@@ -2,8 +2,8 @@ package publishing_test
 
 import (
 	"context"
-	"strings"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -150,9 +150,10 @@ func TestForbiddenBCCKeyFailsNoMessage(t *testing.T) {
 		require.NoError(t, brokertest.For(t).Broker.PermitTopics(testwait.Context(t), "user-"+vhost, vhost, l.DeliveryExchange(), write, ".*"))
 		return fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(asUser)}), got
 	}
-	t.Run("the first batch keeps its order", func(t *testing.T) {
+	t.Run("the first permitted batch keeps its order", func(t *testing.T) {
 		t.Parallel()
 		p, got := restricted(t, `\.work$`)
+		require.ErrorIs(t, p.Publish(testwait.Context(t), "forbidden", amqp.Publishing{}), ladder.ErrAccessRefused, "its test says nothing")
 		batch := make([]ladder.Message, 200)
 		for i := range batch {
 			batch[i] = ladder.Message{Destination: "work", Publishing: amqp.Publishing{MessageId: strconv.Itoa(i)}}
