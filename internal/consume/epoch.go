@@ -38,7 +38,8 @@ func (ep *epoch) close() {
 // callOrDiscard returns the result of call(), or an error if ctx ends first. If call() succeeds
 // after that, its result is passed to discard(). Both run in a goroutine of the group.
 //
-// The call can set needsAnswer, which may be nil. It then gets lastAnswerTimeout more.
+// If needsAnswer is true when ctx ends, callOrDiscard waits up to lastAnswerTimeout longer.
+// needsAnswer may be nil.
 func callOrDiscard[T any](
 	ctx context.Context, group *sync.WaitGroup, needsAnswer *atomic.Bool, call func() (*T, error), discard func(*T),
 ) (*T, error) {

@@ -13,11 +13,12 @@ import (
 // RabbitMQ 4.3 on, that deletes a dead letter whose count is past the delivery limit already. This
 // file lets deliveries arrive before a subscription ends, so that such messages can be copied.
 
-// maxFlightTime is how long a subscription waits for deliveries if some may be past the limit.
-const maxFlightTime = time.Second
+// longestFlightTime limits the wait for deliveries if some may be past the limit.
+const longestFlightTime = time.Second
 
 // awaitDeliveries waits for the deliveries in flight. The caller must have delayed the acks, and
-// must take care of the deliveries that are returned. Others can remain in s.deliveries.
+// must take care of the deliveries that are returned. Others can remain in s.deliveries. If
+// some may be past the limit, the wait goes on after ctx has ended, because a shutdown ends ctx.
 func (s *subscription) awaitDeliveries(ctx context.Context) (arrived []amqp.Delivery) {
 	if !s.mayGetPastLimit() {
 		_ = await.Sleep(ctx, quietPeriod)

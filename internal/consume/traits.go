@@ -64,7 +64,7 @@ func newQueueTraits(info declare.QueueInfo, brokerVersion string, config *Config
 		nearLimitCount:       nearLimitCount(info, brokerVersion, queue),
 		deadLettersShowCount: !version.Before(brokerVersion, 4, 0, 0),
 		deadLettersKeepCount: !version.Before(brokerVersion, 4, 3, 0),
-		maxFlightTime:        min(maxFlightTime, config.ShutdownTimeout/4),
+		maxFlightTime:        min(longestFlightTime, config.ShutdownTimeout/4),
 		poison:               queue,
 	}
 }
