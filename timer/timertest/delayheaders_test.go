@@ -1,6 +1,7 @@
 package timertest_test
 
 import (
+	"context"
 	"strconv"
 	"testing"
 	"time"
@@ -20,6 +21,12 @@ func TestTimerThatWouldIgnoreADelayInAHeaderIsRefused(t *testing.T) {
 	require.NoError(t, err)
 	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) { //nolint:thelper // it is the test
 		timers := timertest.New(t, b, timer.Config{})
+		var handled int
+		b.Consume(ladder.ConsumerConfig{Queue: "texts", Destinations: []string{"reminder"}}, func(_ context.Context, d *ladder.Delivery) error {
+			handled++
+			assert.Contains(t, []any{nil, "-3600000"}, d.Headers["x-delay"])
+			return nil
+		})
 		inAnHour := time.Now().Add(time.Hour)
 		plugin := map[string]string{"x-delay": "3600000"}
 		native := map[string]string{"x-opt-delivery-time": strconv.FormatInt(inAnHour.UnixMilli(), 10)}
@@ -46,5 +53,7 @@ func TestTimerThatWouldIgnoreADelayInAHeaderIsRefused(t *testing.T) {
 			require.ErrorIs(t, err, ladder.ErrInvalidMessage, name)
 			assert.ErrorContains(t, err, c.refusal, name)
 		}
+		b.Drain()
+		assert.Equal(t, 5, handled)
 	})
 }
