@@ -42,7 +42,7 @@ func wrapped(ctx context.Context, l *ladder.Ladder, publisher *ladder.Publisher,
 func TestWrapper(t *testing.T) {
 	t.Parallel()
 	url, ctx := brokertest.VHost(t), fixture.Unhurried(t)
-	l := fixture.MustLadder(t, ladder.Config{Unit: 10 * time.Millisecond, Levels: 2})
+	l := fixture.MustLadder(t, ladder.Config{Levels: 2})
 	publisher := fixture.Connecting(t, l, ladder.PublisherConfig{Connection: fixture.ConnectionTo(url)})
 	conn, err := rabbitmq.NewConn(url)
 	require.NoError(t, err)
@@ -56,7 +56,7 @@ func TestWrapper(t *testing.T) {
 		})
 	}()
 
-	require.NoError(t, publisher.PublishDelayed(ctx, "invoice", 30*time.Millisecond, amqp.Publishing{Body: []byte("17")}))
+	require.NoError(t, publisher.PublishDelayed(ctx, "invoice", 2*time.Second, amqp.Publishing{Body: []byte("17")}))
 	d := fixture.Receive(t, calls)
 	assert.Equal(t, "invoice", d.Destination)
 	assert.Equal(t, "17", string(d.Body))
