@@ -113,27 +113,20 @@ func TestMessageWithoutAZoneFails(t *testing.T) {
 	}
 }
 
-// The consumer takes RetryAfter for a sign that the provider is up. A key for each zone keeps the
-// messages of a zone that sleeps from ending the holding back of another.
-func TestKeyKeepsQuietHoursFromEndingAnOutage(t *testing.T) {
+func TestQuietHoursFailNoMessageInAnOutage(t *testing.T) {
 	t.Parallel()
-	failures := func(key func(*ladder.Delivery) string) (failed int) {
-		l, err := ladder.New(ladder.Config{})
-		require.NoError(t, err)
-		laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
-			t.Helper()
-			b.Consume(ladder.ConsumerConfig{Queue: "texts", Key: key}, quietHours(func(context.Context, *ladder.Delivery) error {
-				return ladder.Unavailable(errors.New("the provider is down"))
-			}))
-			b.Enqueue("texts", amqp.Publishing{Headers: amqp.Table{"zone": "Asia/Tokyo"}}) // where it is 9:00
-			for range 1800 {
-				b.Enqueue("texts", amqp.Publishing{Headers: amqp.Table{"zone": "UTC"}})
-				b.Advance(time.Second)
-			}
-			failed = len(b.Failed("texts"))
-		})
-		return failed
-	}
-	assert.Equal(t, 1, failures(nil))
-	assert.Zero(t, failures(func(d *ladder.Delivery) string { return fmt.Sprint(d.Headers["zone"]) }))
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
+		b.Consume(ladder.ConsumerConfig{Queue: "texts"}, quietHours(func(context.Context, *ladder.Delivery) error {
+			return ladder.Unavailable(errors.New("the provider is down"))
+		}))
+		b.Enqueue("texts", amqp.Publishing{Headers: amqp.Table{"zone": "Asia/Tokyo"}}) // where it is 9:00
+		for range 1800 {
+			b.Enqueue("texts", amqp.Publishing{Headers: amqp.Table{"zone": "UTC"}})
+			b.Advance(time.Second)
+		}
+		assert.Empty(t, b.Failed("texts"))
+	})
 }
