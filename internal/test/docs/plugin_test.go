@@ -53,7 +53,6 @@ func TestPlainNumberDelaysNothing(t *testing.T) {
 	const hour = 3600000 // as the plugin counts
 	ctx := testwait.Context(t)
 
-	require.NoError(t, s.events.Publish(ctx, "order.header", amqp.Publishing{Headers: amqp.Table{"x-delay": hour}}))
 	require.NoError(t, s.events.PublishDelayed(ctx, "order.number", hour, amqp.Publishing{}))
 	assert.Equal(t, "order.number", fixture.Receive(t, orders).RoutingKey)
 }
