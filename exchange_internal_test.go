@@ -1,7 +1,6 @@
 package ladder
 
 import (
-	"context"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -12,7 +11,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rabbitladder/ladder/internal/confirm"
 	"github.com/rabbitladder/ladder/internal/pattern"
 	"github.com/rabbitladder/ladder/internal/wire"
 )
@@ -172,7 +170,3 @@ func TestDeliveryFromAnExchangeOfAnyLadder(t *testing.T) {
 		}
 	}
 }
-
-type confirmingSender struct{ confirm.Sender }
-
-func (confirmingSender) Send(context.Context, *confirm.Message) error { return nil }
