@@ -57,9 +57,14 @@ func paceConfirms(ctx context.Context, client, broker net.Conn, key string, gap 
 		}
 	}()
 	var tag uint64
+	confirmSelect := []byte{0, 85, 0, 10}
+	hasConfirms := map[byte]bool{} // the publisher's test of a permission has none
 	_, _ = io.CopyN(broker, client, 8) // the protocol header
 	copyFrames(broker, client, func(channel byte, payload []byte) bool {
-		if bytes.HasPrefix(payload, basicPublish) && bytes.Contains(payload, []byte(key)) {
+		if bytes.HasPrefix(payload, confirmSelect) {
+			hasConfirms[channel] = true
+		}
+		if hasConfirms[channel] && bytes.HasPrefix(payload, basicPublish) && bytes.Contains(payload, []byte(key)) {
 			paced.Store(uint32(channel))
 			tag++
 			acks <- slices.Concat([]byte{1, 0, channel, 0, 0, 0, 13}, basicAck, binary.BigEndian.AppendUint64(nil, tag), []byte{0, 0xCE})
