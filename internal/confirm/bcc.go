@@ -19,8 +19,10 @@ const bccTestKey = "ladder-bcc-test"
 
 // A bccTest finds out whether a connection may publish any BCC key to an exchange.
 type bccTest struct {
-	refused atomic.Bool
-	done    chan struct{} // closed when the broker has answered, or the session has ended
+	destination  string // of the message whose route the test uses
+	refused      atomic.Bool
+	inconclusive atomic.Bool   // the test has met an error that was not about its key
+	done         chan struct{} // closed when the broker has answered, or the session has ended
 }
 
 // MayAddBCC reports whether Path.Stamp may add the header that WantsBCC has asked for.
@@ -38,31 +40,30 @@ func (pc *publishChannel) bccTestFor(m *Message) *bccTest {
 	pc.mu.Lock()
 	defer pc.mu.Unlock()
 	t := pc.bccTests[m.Exchange]
-	if t == nil {
-		t = &bccTest{done: make(chan struct{})}
+	// The same destination would meet the same error again, and the broker logs each refusal.
+	mustRepeat := t != nil && t.inconclusive.Load() && t.destination != m.Destination
+	if t == nil || mustRepeat {
+		t = &bccTest{destination: m.Destination, done: make(chan struct{})}
 		pc.bccTests[m.Exchange] = t
 		go pc.runBCCTest(t, m.Exchange, m.Key)
 	}
 	return t
 }
 
-// runBCCTest uses a message's route, for which the user should have permission. After any error
-// that is not about the test's key, the waiting messages get their header, and the next one tests
-// again.
+// runBCCTest uses a message's route, for which the user should have permission. If that route is
+// forbidden, the messages that wait for the test go without the header, which may be forbidden too.
 func (pc *publishChannel) runBCCTest(t *bccTest, exchange, key string) {
 	go pc.awaitResponse(t.done, pc.progress.add(), nil)
 	var once sync.Once
 	finish := func(err error) {
 		once.Do(func() {
 			defer close(t.done)
+			t.refused.Store(RefusesTopic(err))
 			switch {
 			case mentionsKey(asPublishRefusal(err), bccTestKey):
-				t.refused.Store(true)
 				pc.warnOfRefusedBCC(err)
 			case err != nil:
-				pc.mu.Lock()
-				defer pc.mu.Unlock()
-				delete(pc.bccTests, exchange)
+				t.inconclusive.Store(true)
 			}
 		})
 	}
