@@ -172,7 +172,7 @@ func (c *checker) consumerStopped(consumer *client) {
 // checkStaysSubscribed checks that a key's hold is not the reason for a cancel.
 func (c *checker) checkStaysSubscribed(ch *channel) {
 	s := c.scenario
-	copiesMayStall := s.mayHaveSuspects() && s.has(brokerEvents...)
+	copiesMayStall := s.mayHaveSuspects() && !s.brokerIsPunctual()
 	if s.hasKeys() && s.rateInterval == 0 && !s.has(pause) && !copiesMayStall {
 		c.history.failf("%v left its queue without a pause or a rate limit", ch)
 	}
