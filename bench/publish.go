@@ -139,7 +139,7 @@ func bareLetter(l *ladder.Ladder, delay time.Duration, id int) (letter, error) {
 	m := letter{exchange: r.Exchange, key: r.Key, mandatory: true, publishing: stamped(due, 0)}
 	m.publishing.MessageId = fmt.Sprintf("%032d", id)
 	m.publishing.Timestamp = due
-	m.publishing.Headers = amqp.Table{ladder.HeaderNotBefore: due.UnixMilli()}
+	m.publishing.Headers = amqp.Table{ladder.HeaderNotBefore: due.UnixMilli(), "BCC": []any{destination}}
 	return m, err
 }
 
