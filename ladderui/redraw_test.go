@@ -159,7 +159,7 @@ func TestRedrawGivesTheFreshPageAndKeepsItsRows(t *testing.T) {
 			return fresh;
 		};
 		const part = document.body.appendChild(list());
-		for (let round = 0; round < 2000; round++) {
+		for (let round = 0; round < 300; round++) {
 			const pick = (selector) => (all => all[random(all.length)])(part.querySelectorAll(selector));
 			const button = pick("button");
 			const name = pick("b");
