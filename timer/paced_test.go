@@ -58,7 +58,7 @@ func paceConfirms(ctx context.Context, client, broker net.Conn, key string, gap 
 	}()
 	var tag uint64
 	confirmSelect := []byte{0, 85, 0, 10}
-	hasConfirms := map[byte]bool{} // the publisher's test of a permission has none
+	hasConfirms := map[byte]bool{}     // the publisher's test of a permission has none
 	_, _ = io.CopyN(broker, client, 8) // the protocol header
 	copyFrames(broker, client, func(channel byte, payload []byte) bool {
 		if bytes.HasPrefix(payload, confirmSelect) {
