@@ -31,6 +31,7 @@ import (
 // A replay fills a queue to half of its max-length or max-length-bytes, which leaves room for other
 // publishers. The replay then waits for the consumers, and gives up after 30 seconds without
 // progress. The other half is used only if there is no consumer and all remaining messages fit.
+// Messages that RabbitMQ itself delays in the queue count too, but only its statistics show them.
 //
 // If the queue has a message TTL, a replay sends only a few messages at a time, and gives up if
 // consumers take none within half of the TTL. Those few can expire. If such a queue has neither a

@@ -14,6 +14,7 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/session"
 	"github.com/rabbitladder/ladder/internal/table"
 	"github.com/rabbitladder/ladder/internal/version"
@@ -27,7 +28,8 @@ const unlimited = math.MaxInt64
 // limits are a queue's max-length, max-length-bytes and message TTL.
 type limits struct {
 	amount
-	countsHeaders bool // headers count towards max-length-bytes
+	countsHeaders  bool // headers count towards max-length-bytes
+	delaysRequeues bool // the queue has RabbitMQ's delayed retry
 
 	hasTTL                bool
 	ttl                   time.Duration
@@ -148,10 +150,13 @@ func (q *queue) refreshFromAPI(ctx context.Context) error {
 	setting := func(key string) (int64, bool) { return snapshot.Integer(s.Setting(found, key)) }
 	q.limits = limitsOf(found.Type, s.Broker.Version, setting)
 	q.limits.hasDeadLetterExchange = s.Setting(found, "dead-letter-exchange") != nil
+	q.limits.delaysRequeues = version.AtLeast(s.Broker.Version, 4, 3, 0) && s.DelaysRequeues(found)
 	q.refreshedAt = time.Now()
+	q.delayed = int(optional.OrZero(found.Delayed))
 	q.reported = nil
 	if found.Ready != nil && found.ReadyBytes != nil {
-		q.reported = &amount{*found.Ready, *found.ReadyBytes}
+		// ReadyBytes includes the delayed messages.
+		q.reported = &amount{*found.Ready + int64(q.delayed), *found.ReadyBytes}
 	}
 	return nil
 }

@@ -48,7 +48,8 @@ type queue struct {
 	policiesUnknown bool
 	uncountable     bool      // the queue has no known limit, and counting its messages has failed
 	refreshedAt     time.Time // when the management API last answered; can be zero
-	reported        *amount   // the ready messages according to the management API; can be nil
+	reported        *amount   // the ready and delayed messages according to the management API; can be nil
+	delayed         int       // the messages that RabbitMQ itself delays, which AMQP does not count
 
 	// AMQP reports a queue's length but not its size in bytes, so the replay adds up what it sends.
 	reserved    amount      // admitted, and not sent yet
@@ -65,7 +66,7 @@ type queue struct {
 	unreachedLength  int       // a length that the queue failed to reach, perhaps because of a limit; can be 0
 	bytesKnown       bool      // used.bytes is valid
 	stalledSince     time.Time // since when the queue has been full without shrinking; can be zero
-	stalledLength    int       // the value of ready at stalledSince
+	stalledLength    int       // the length at stalledSince
 	fullErr          error     // why the replay sends no more to the queue
 }
 
@@ -119,14 +120,17 @@ func (q *queue) count(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
-	if state.Messages < q.stalledLength {
+	q.ready = state.Messages
+	if q.length() < q.stalledLength {
 		q.stalledSince = time.Time{}
 	}
-	q.ready = state.Messages
 	q.consumers = state.Consumers
 	q.maxReady = max(q.maxReady, state.Messages)
 	return nil
 }
+
+// length returns how many messages count towards the queue's limits.
+func (q *queue) length() int { return q.ready + q.delayed }
 
 // isLostRefusal reports whether the broker has closed the connection instead of refusing a count.
 // Counts are too frequent for a temporary connection each; see [entry.CanLookFor].
@@ -145,22 +149,25 @@ func (q *queue) estimateUsed() {
 	switch {
 	case q.limiter.DryRun:
 		inTransit = q.sinceEmpty
+	case q.limits.delaysRequeues && q.consumers > 0: // requeued messages show only in later statistics
+		inTransit = q.sentWithin(broker.MaxStatisticsAge)
 	case q.limiter.Indirect:
 		inTransit = q.sentWithin(entryTransitTime)
 	}
-	if q.ready == 0 {
+	length := int64(q.length())
+	if length == 0 {
 		q.sinceEmpty = inTransit
 		q.emptyAt = time.Now()
 		q.hadConsumer = false
 	}
 	q.hadConsumer = q.hadConsumer || q.consumers > 0
-	q.used = amount{messages: int64(q.ready) + inTransit.messages}
+	q.used = amount{messages: length + inTransit.messages}
 	q.bytesKnown = true
 	switch {
 	case q.limits.bytes == unlimited:
-	case q.ready == 0:
+	case length == 0:
 		q.used.bytes = inTransit.bytes
-	case !q.emptyAt.IsZero() && !q.hadConsumer && q.sinceEmpty.messages == int64(q.ready):
+	case !q.emptyAt.IsZero() && !q.hadConsumer && q.sinceEmpty.messages == length:
 		q.used.bytes = q.sinceEmpty.bytes
 		if q.reported != nil {
 			q.used.bytes = max(q.used.bytes, q.reported.bytes)
@@ -170,7 +177,7 @@ func (q *queue) estimateUsed() {
 	default:
 		all := q.reported.plus(q.sentWithin(broker.MaxStatisticsAge))
 		q.used.bytes = all.bytes
-		q.bytesKnown = all.messages >= int64(q.ready)
+		q.bytesKnown = all.messages >= length
 	}
 }
 
@@ -206,7 +213,7 @@ func (q *queue) hasRoomFor(load Load, first bool) (bool, error) {
 		return false, nil
 	case q.stalledSince.IsZero():
 		q.stalledSince = time.Now()
-		q.stalledLength = q.ready
+		q.stalledLength = q.length()
 	}
 	if backlogFull {
 		q.fullErr = q.checkBacklogTimeout(time.Since(q.stalledSince))
@@ -217,10 +224,14 @@ func (q *queue) hasRoomFor(load Load, first bool) (bool, error) {
 }
 
 func (q *queue) checkFullTimeout(waited time.Duration) error {
-	state := fmt.Sprintf("holds %d, while a replay leaves half of the room to other publishers", q.used.messages)
+	holds := fmt.Sprint("holds ", q.used.messages)
+	if q.delayed > 0 {
+		holds += fmt.Sprintf(" (including %d that RabbitMQ delays)", q.delayed)
+	}
+	state := holds + ", while a replay leaves half of the room to other publishers"
 	wait := noConsumerTimeout
 	if !q.bytesKnown {
-		state = fmt.Sprintf("holds %d of unknown size", q.used.messages)
+		state = holds + " of unknown size"
 		if !q.refreshedAt.IsZero() {
 			wait = broker.MaxStatisticsAge
 		}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestAMatchingCountProvesNoSize(t *testing.T) {
@@ -20,5 +21,37 @@ func TestAMatchingCountProvesNoSize(t *testing.T) {
 			trusted := q.bytesKnown && q.used.bytes < 9000
 			assert.Equal(t, consumers == 0 && (reported == nil || reported.bytes == 0), trusted, "%d consumers, %v", consumers, reported)
 		}
+	}
+}
+
+func TestDelayedMessagesUseUpTheLimits(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		limits   amount
+		reported *amount
+		hasRoom  bool
+	}{
+		"below the length": {limits: amount{200, unlimited}, hasRoom: true},
+		"at the length":    {limits: amount{90, unlimited}},
+		"below the bytes":  {limits: amount{unlimited, 20_000}, reported: &amount{90, 9000}, hasRoom: true},
+		"at the bytes":     {limits: amount{unlimited, 9000}, reported: &amount{90, 9000}},
+		"of unknown size":  {limits: amount{unlimited, 20_000}},
+	} {
+		q := &queue{limiter: &Limiter{}, limits: limits{amount: test.limits}, allowed: test.limits, delayed: 90, reported: test.reported}
+		q.estimateUsed()
+		hasRoom, err := q.hasRoomFor(Load{body: 100}, false)
+		require.NoError(t, err, name)
+		assert.Equal(t, test.hasRoom, hasRoom, name)
+	}
+}
+
+// A consumer can return each replayed message, and the statistics show that only later.
+func TestRecentMessagesMayBeDelayedRetries(t *testing.T) {
+	t.Parallel()
+	for _, delaysRequeues := range []bool{false, true} {
+		q := &queue{limiter: &Limiter{}, limits: limits{amount: amount{100, unlimited}, delaysRequeues: delaysRequeues}, consumers: 1}
+		q.recent = []sentBatch{{amount{7, 70}, time.Now().Add(-time.Hour)}, {amount{50, 500}, time.Now()}}
+		q.estimateUsed()
+		assert.Equal(t, delaysRequeues, q.used.messages == 50, q.used)
 	}
 }
