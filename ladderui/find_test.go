@@ -24,6 +24,8 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/journal"
 	"github.com/rabbitladder/ladder/internal/overview"
+	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/ladderui"
 	"github.com/rabbitladder/ladder/ops"
@@ -92,6 +94,17 @@ func TestFindOffersToSearchAGapAlone(t *testing.T) {
 	page.sees("Nothing was found, but ", "1 message with a body that could not be searched", "failed list mailer.failed --search never-sent")
 	page.click(`//a[.="Search it alone"]`)
 	page.sees("1 message could not be searched")
+}
+
+func TestThePageNamesAQueueThatItLeavesOut(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.fail("no such mailbox", "welcome")
+	policy := brokertest.Policy{Pattern: "failed$", ApplyTo: "queues", Definition: map[string]any{"delivery-limit": 3}}
+	require.NoError(t, brokertest.For(t).Broker.SetPolicy(t.Context(), fixture.VHostOf(t, s.url), "limit", policy))
+	s.serve(s.operator, nil)
+	s.open("failed", true).sees("The messages of mailer.failed are not shown", "failed list mailer.failed")
+	s.open("find?text=welcome", true).sees("Nothing was found, but ", "mailer.failed has a delivery limit of 3", "rabbitmqctl set_policy")
 }
 
 func TestFindKeepsTextAsText(t *testing.T) {

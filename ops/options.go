@@ -130,13 +130,6 @@ func newReadOptions[O readOptionSetter](options []O) (o readOptions) {
 	return o
 }
 
-// takesAll reports whether the operation means to put no message back, so that it may read a queue
-// with a delivery limit.
-func (o readOptions) takesAll() bool {
-	mayLeaveSome := o.dryRun || o.maxMessages != 0 || o.shouldStop != nil
-	return o.choosesAll && !mayLeaveSome
-}
-
 // A readOption implements all option interfaces except ListOption. The result type of its
 // constructor decides which operations take it.
 type readOption func(*readOptions)

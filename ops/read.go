@@ -296,12 +296,12 @@ func (o *Operator) readQueue(ctx context.Context, queue string, opts readOptions
 			return false, err
 		}
 		reportDelayed(queue, delayed, opts, result)
-		if limit != nil && !opts.takesAll() {
+		if limit != nil {
 			// An empty queue has nothing to lose. It is not read, because a message could arrive.
 			if state, err := broker.Count(ctx, s, queue); err == nil && state.Messages+state.Consumers == 0 {
 				return true, nil
 			}
-			return false, fmt.Errorf("%w, or replay all messages, without a filter or a new destination", limit.err())
+			return false, fmt.Errorf("%w, and try again", limit.err())
 		}
 		r := &reader.Reader{
 			Session:         s,
@@ -327,9 +327,6 @@ func (o *Operator) readQueue(ctx context.Context, queue string, opts readOptions
 		if err == nil {
 			result.Shared = r.Incomplete()
 			back, err = r.RequeueAndWait(ctx)
-		}
-		if result.Kept > 0 || err != nil {
-			limit.warn(result)
 		}
 		return back, o.explainReadError(ctx, queue, err)
 	})

@@ -223,9 +223,10 @@ func (r *rescheduler) republishQueue(ctx context.Context, queue *reader.Level, l
 			r.progress(r.result)
 		}
 	}
-	if limit != nil && queue.HasKept() {
+	// Messages enter a level as new copies, so their count rises only if a requeue counts.
+	if limit != nil && queue.HasKept() && !version.NackSkipsDeliveryLimit(queue.Session.Version()) {
 		r.usedLimit = limit
-		limit.warn(&r.result)
+		r.result.addFirstError(fmt.Errorf("%w before you try again", limit.err()))
 	}
 	requeueing, cancel := withGracePeriod(ctx, windowGracePeriod)
 	defer cancel()

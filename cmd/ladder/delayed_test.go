@@ -251,7 +251,7 @@ func TestSpooledListIsPrintedAfterReading(t *testing.T) {
 	assert.Zero(t, strings.Compare(strings.Join(parts, ""), out.String()))
 }
 
-func TestCommandsWithoutAFilterPassADeliveryLimit(t *testing.T) {
+func TestCommandsPrintThePolicyThatLiftsADeliveryLimit(t *testing.T) {
 	t.Parallel()
 	flags, address := at(t)
 	uri, err := amqp.ParseURI(address)
@@ -260,9 +260,12 @@ func TestCommandsWithoutAFilterPassADeliveryLimit(t *testing.T) {
 	require.NoError(t, brokertest.For(t).Broker.SetPolicy(t.Context(), uri.Vhost, "guard", policy))
 	do, ch := succeeding(t, flags), channel(t, address)
 	do("declare --consumer mailer")
-	for _, line := range []string{"failed replay mailer", "failed drop mailer --yes --note test"} {
-		require.NoError(t, ch.PublishWithContext(t.Context(), "", "mailer.failed", false, false, amqp.Publishing{Headers: amqp.Table{"ladder-failure-queue": "mailer"}}))
-		fixture.WaitForCount(t, address, "mailer.failed", 1)
-		assert.Contains(t, do(line).out, "ed 1, kept 0")
+	require.NoError(t, ch.PublishWithContext(t.Context(), "", "mailer.failed", false, false, amqp.Publishing{}))
+	fixture.WaitForCount(t, address, "mailer.failed", 1)
+	for _, line := range []string{"failed list mailer", "failed replay mailer", "failed drop mailer --yes --note test"} {
+		r := command(t, slices.Concat(flags, strings.Fields(line))...)
+		assert.Equal(t, exitFailed, r.code, line)
+		assert.Contains(t, r.err, `--priority 1 --apply-to queues 'mailer.failed.delivery-limit' '^mailer\.failed$' '{"delivery-limit":2147483647}'`)
 	}
+	fixture.WaitForCount(t, address, "mailer.failed", 1)
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/rabbitladder/ladder/internal/deadline"
 	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/optional"
-	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -128,7 +127,6 @@ func (s Search) planScans(report *ops.Report, stopped *ops.FailedQueue) (scans [
 			Limited:     q.Limited,
 			filter:      ops.Filter{Text: s.Text},
 			expected:    q.Ready + q.Unacknowledged,
-			mustNotCut:  q.Limited && !version.Before(report.Broker.Version, 4, 3, 0),
 			isUncounted: slices.Contains(report.Uncounted, q.Queue),
 		})
 	}

@@ -20,9 +20,6 @@ type queueScan struct {
 	filter      ops.Filter
 	expected    int64 // how many messages the queue had a moment ago
 	isUncounted bool
-	// mustNotCut is true if a lost connection counts against a delivery limit, although a requeue
-	// does not. That is so from RabbitMQ 4.3.
-	mustNotCut bool
 
 	groups       GroupSet        // of the matches
 	failedIn     map[string]bool // the consumers' queues of all messages that were read, up to MaxGroups
@@ -50,9 +47,7 @@ func (q *queueScan) run(ctx context.Context, o *ops.Operator) string {
 	defer stopWatching()
 	onFirstMessage := func() {
 		time.AfterFunc(maxHold-requeueTime, stopReading)
-		if !q.mustNotCut {
-			time.AfterFunc(maxHold, cut)
-		}
+		time.AfterFunc(maxHold, cut)
 	}
 	wasStopped := false
 	untilStopped := ops.Until(func() bool {

@@ -3,7 +3,9 @@ package snapshot
 import (
 	"cmp"
 	"context"
+	"maps"
 	"math"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -29,10 +31,33 @@ func (p Policies) Known() bool { return p.Regular != nil }
 func (s *Snapshot) PatternCommand(p *policy.Policy, pattern string) string {
 	changed := p.Policy
 	changed.Pattern = pattern
-	if operator := s.Policies.operator; operator != nil && slices.Contains(operator.All, p) {
-		return policy.OperatorCommand(s.VHost, changed)
+	return s.commandLike(p, changed)
+}
+
+// OverrideCommand returns the shell command that sets a key for one queue. Only one policy applies
+// to a queue, so the new policy copies and outranks the current one, which can be nil. It is an
+// operator policy if the current one is.
+func (s *Snapshot) OverrideCommand(q management.Queue, current *policy.Policy, key string, value any) string {
+	override := management.Policy{
+		Name:       q.Name + "." + key,
+		Pattern:    "^" + regexp.QuoteMeta(q.Name) + "$",
+		ApplyTo:    "queues",
+		Definition: management.Definition{},
 	}
-	return policy.Command(s.VHost, changed)
+	if current != nil {
+		override.Priority = current.Priority + 1
+		maps.Copy(override.Definition, current.Definition)
+	}
+	override.Definition[key] = value
+	return s.commandLike(current, override)
+}
+
+// commandLike returns the shell command that sets p, as the same kind of policy as model.
+func (s *Snapshot) commandLike(model *policy.Policy, p management.Policy) string {
+	if operator := s.Policies.operator; operator != nil && slices.Contains(operator.All, model) {
+		return policy.OperatorCommand(s.VHost, p)
+	}
+	return policy.Command(s.VHost, p)
 }
 
 // ReadPolicies reads the policies and the operator policies.
@@ -85,6 +110,11 @@ func (s *Snapshot) ExchangePolicy(name string) *policy.Policy {
 	return s.Policies.Regular.Of(policy.Target{Name: name, Kind: "exchange", ReportedPolicy: s.Exchange[name].Policy})
 }
 
+// QueuePolicy returns the regular policy of a queue, or nil.
+func (s *Snapshot) QueuePolicy(q management.Queue) *policy.Policy {
+	return s.Policies.Regular.Of(policy.Target{Name: q.Name, Kind: q.Type, ReportedPolicy: q.Policy})
+}
+
 // A PolicyValue is the value that a policy gives a key.
 type PolicyValue struct {
 	Source string // such as "operator policy limits"
@@ -101,7 +131,7 @@ func (s *Snapshot) PolicyValues(q management.Queue, key string) (values []Policy
 	}
 	for _, p := range []*policy.Policy{
 		s.Policies.operator.Of(policy.Target{Name: q.Name, Kind: q.Type, ReportedPolicy: q.OperatorPolicy}),
-		s.Policies.Regular.Of(policy.Target{Name: q.Name, Kind: q.Type, ReportedPolicy: q.Policy}),
+		s.QueuePolicy(q),
 	} {
 		if p == nil || p.Definition[key] == nil {
 			continue

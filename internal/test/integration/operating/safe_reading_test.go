@@ -104,43 +104,6 @@ func TestLevelsAreNotFailedQueues(t *testing.T) {
 	}
 }
 
-func TestListsLoseNothingUnderADeliveryLimit(t *testing.T) {
-	t.Parallel()
-	s, ctx := newSite(t, brokertest.For(t).Broker, oneLevel), fixture.Unhurried(t)
-	setPolicy("queues", ".*", true, map[string]any{"delivery-limit": 2})(s)
-	s.declareConsumers("mailer")
-	s.putFailed("mailer", "1")
-	s.park(1, "misspelt")
-	s.putNumbered(1, func(int) bool { return true })
-	var want error
-	if version.Before(s.broker.Version(), 4, 3, 0) { // later versions do not count a nack
-		want = ops.ErrDeliveryLimit
-	}
-	check := func(_ ops.Result, err error) { require.ErrorIs(t, err, want) }
-	for range 4 {
-		_, err := s.operator.ListFailed(ctx, "mailer", 1)
-		require.ErrorIs(t, err, want)
-	}
-	check(s.operator.ReplayFailed(ctx, "mailer", nil, ops.DryRun()))
-	check(s.operator.ReplayFailed(ctx, "mailer", func(*ladder.Delivery) bool { return false }))
-	check(s.operator.DropParked(ctx, "test", func(ops.Parked) bool { return false }))
-
-	result, err := s.operator.ReplayParked(ctx, nil, nil)
-	require.NoError(t, err)
-	if want != nil {
-		require.ErrorIs(t, result.Errors[0], want, "the message had to stay, which counts too")
-		require.ErrorContains(t, result.Errors[0], "operator policy harm")
-	}
-	takesAll := func(result ops.Result, err error) {
-		t.Helper()
-		require.NoError(t, err)
-		assert.Equal(t, ops.Result{Done: 1}, result, brokertest.LostOrEarly)
-	}
-	takesAll(s.operator.ReplayFailed(ctx, "mailer", nil))
-	takesAll(s.operator.DropParked(ctx, "test", nil))
-	takesAll(s.operator.Realign(ctx, nil))
-}
-
 // A move reads the levels several times, which would use up the limit of a message that stays.
 func TestMoveStopsAtADeliveryLimit(t *testing.T) {
 	t.Parallel()
