@@ -143,9 +143,13 @@ func (s Search) showProgressUntil(wait func(), progress *searchProgress) {
 	}
 }
 
+func (s Search) program(serverFlags string) suggest.Program {
+	return suggest.Program{Flags: serverFlags + commandline.Flags(s.Operator.Ladder())}
+}
+
 // command returns a command line that lists something. The argument is a queue, a destination or "".
 func (s Search) command(serverFlags, verb, argument, filter string) string {
-	program := suggest.Program{Flags: serverFlags + commandline.Flags(s.Operator.Ladder())}
+	program := s.program(serverFlags)
 	switch {
 	case argument == "":
 		return program.Command(verb + " " + filter)
@@ -158,4 +162,8 @@ func (s Search) command(serverFlags, verb, argument, filter string) string {
 // searchCommand returns the command line that searches one place on the broker for the text.
 func (s Search) searchCommand(verb, argument string) []string {
 	return []string{s.command(s.BrokerFlags, verb, argument, suggest.Flag("--search", s.Text))}
+}
+
+func (s Search) statusCommand() []string {
+	return []string{s.program(s.BrokerFlags).Command("status")}
 }

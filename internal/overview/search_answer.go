@@ -13,12 +13,13 @@ import (
 type Answer struct {
 	Text  string `json:"text"`
 	Found bool   `json:"found"`
-	// Complete is true if no place has a gap.
+	// Complete is true if no place has a gap. If nothing was found, waiting messages are a gap.
 	Complete bool    `json:"complete"`
 	Places   []Place `json:"places"`
-	// NotSearched has a sentence for each place that is never searched, or is not configured. Such
-	// a place is no gap.
+	// NotSearched has a sentence for each place that is never searched, or is not configured.
 	NotSearched []string `json:"not_searched"`
+
+	waitingGaps []Place // become Places if nothing is found
 }
 
 // A Place is a queue, or a part of the journal or of the database.
@@ -27,11 +28,13 @@ type Place struct {
 	// Name is a queue or a destination. It is "" if the place stands for all of its kind.
 	Name    string `json:"name,omitempty"`
 	Matches int    `json:"matches"`
+	// Waiting is the number of messages that were not read, for DelayedMessages and ConsumerQueues.
+	Waiting int64 `json:"waiting,omitempty"`
 	// Summary describes the matches, such as "2 failed in mailer: no such mailbox".
 	Summary string `json:"summary,omitempty"`
 	// Gap names the place, and says why it was not searched whole. Otherwise it is "".
 	Gap string `json:"gap,omitempty"`
-	// Commands show the matches, or search the place alone.
+	// Commands show the matches, or are the next step for a gap.
 	Commands []string `json:"commands,omitempty"`
 	// Keys are those of the matching timers or schedules, if a search of their keys would miss some.
 	Keys []string `json:"keys,omitempty"`
@@ -54,12 +57,15 @@ func (p Place) isWhole() bool { return p.Gap == "" }
 // A PlaceKind is a code in the JSON of `ladder find`.
 type PlaceKind string
 
-// The kinds of places. AllQueues and WholeJournal appear only as gaps.
+// The kinds of places. AllQueues, DelayedMessages, ConsumerQueues and WholeJournal are always gaps.
 const (
 	FailedMessages  PlaceKind = "failed"
 	ParkedMessages  PlaceKind = "parked"
 	StoppedMessages PlaceKind = "stopped"
 	AllQueues       PlaceKind = "queues"
+
+	DelayedMessages PlaceKind = "delayed"
+	ConsumerQueues  PlaceKind = "consumer-queues"
 
 	WaitingRetries PlaceKind = "retries"
 	History        PlaceKind = "history"
@@ -84,16 +90,18 @@ var placeTitles = map[PlaceKind]string{
 	Schedules:       "schedules",
 }
 
-const neverSearched = "Delayed messages and consumers' queues are never searched, because that would delay or reorder their messages."
-
 // newAnswer joins the places of the parts.
 func newAnswer(text string, parts ...Answer) *Answer {
 	a := &Answer{Text: text, NotSearched: []string{neverSearched}}
 	for _, part := range parts {
 		a.Places = append(a.Places, part.Places...)
 		a.NotSearched = append(a.NotSearched, part.NotSearched...)
+		a.waitingGaps = append(a.waitingGaps, part.waitingGaps...)
 	}
 	a.Found = len(a.Matches()) > 0
+	if !a.Found {
+		a.Places = append(a.Places, a.waitingGaps...)
+	}
 	a.Complete = len(a.Gaps()) == 0
 	return a
 }

@@ -30,7 +30,9 @@ func (s Search) searchQueues(ctx context.Context, progress *searchProgress) (Ans
 		if len(report.Unseen) > 0 {
 			why += " Not seen: " + strings.Join(report.Unseen, "; ")
 		}
-		return failedInventory(ctx, why), nil
+		answer := failedInventory(ctx, why)
+		answer.waitingGaps = s.waitingGaps(report)
+		return answer, nil
 	}
 	l := s.Operator.Ladder()
 	hasLevel := slices.ContainsFunc(report.Levels, func(level ops.Level) bool { return level.Exists })
@@ -55,7 +57,11 @@ func (s Search) searchQueues(ctx context.Context, progress *searchProgress) (Ans
 	s.addStatistics(ctx, toRead)
 	s.runScans(ctx, toRead, progress)
 
-	answer := Answer{Places: refused, NotSearched: describeOthers(found.OtherLadders, found.OtherFailedQueues)}
+	answer := Answer{
+		Places:      refused,
+		NotSearched: describeOthers(found.OtherLadders, found.OtherFailedQueues),
+		waitingGaps: s.waitingGaps(report),
+	}
 	for _, scan := range scans {
 		if scan.Matches == 0 && scan.isWhole() {
 			scan.Commands = nil

@@ -214,3 +214,36 @@ func TestAScanThatPanicsIsAGapAndFreesItsSlot(t *testing.T) {
 }
 
 const searchPanicked = "the search panicked, and the program's log has the details"
+
+func TestWaitingMessagesAreAGapIfNothingIsFound(t *testing.T) {
+	t.Parallel()
+	const scan, status = "ladder delayed scan --search x", "ladder status"
+	holding := func(n int64) []ops.HoldingQueue { return []ops.HoldingQueue{{Messages: &n}} }
+	backlog := []ops.ConsumerQueue{
+		{Queue: "idle", Ready: new(int64(0))},
+		{Queue: "mailer", Ready: new(int64(1)), Unacknowledged: new(int64(2)), Delayed: 4},
+	}
+	for says, test := range map[string]struct {
+		report  ops.Report
+		waiting int64
+		command string
+	}{
+		"has 1,200 messages, including":     {ops.Report{Waiting: 1200}, 1200, scan},
+		"read the 2 in holding queues":      {ops.Report{Waiting: 3, Holding: holding(2)}, 3, scan},
+		"read the 3 in holding queues":      {ops.Report{Waiting: 3, Holding: holding(3)}, 3, status},
+		"has at least 1 message":            {ops.Report{Waiting: 1, Uncounted: []string{"level"}}, 1, scan},
+		"has an unknown number of messages": {ops.Report{Holding: []ops.HoldingQueue{{}}}, 0, status},
+		"7 messages in mailer had not been": {ops.Report{Queues: backlog}, 7, status},
+	} {
+		queues := Answer{waitingGaps: newSearch(t, "x").waitingGaps(&test.report)}
+		answer := newAnswer("x", queues)
+		assert.False(t, answer.Complete, says)
+		require.Len(t, answer.Gaps(), 1, says)
+		gap := answer.Gaps()[0]
+		assert.Contains(t, gap.Gap, says)
+		assert.Equal(t, test.waiting, gap.Waiting, says)
+		assert.Equal(t, []string{test.command}, gap.Commands, says)
+		assert.True(t, newAnswer("x", queues, Answer{Places: []Place{{Kind: Timers, Matches: 1}}}).Complete, says)
+	}
+	assert.Empty(t, newSearch(t, "x").waitingGaps(&ops.Report{Holding: holding(0), Queues: backlog[:1]}))
+}
