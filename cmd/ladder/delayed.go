@@ -210,7 +210,10 @@ func (c *delayedStopCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 		end()
 		selection.mayBeHeld = leftHeldMessages(result)
 		selection.reportMisses(stdio.err, err)
-		selection.reportUnmatchedIDs(stdio.err, err)
+		// This is no failure, because scripts repeat a stop until it finds nothing.
+		if unmatched := selection.checkIDsMatched(); err == nil && unmatched != nil {
+			printNotice(stdio.err, unmatched.Error()+".")
+		}
 		reported := selection.withSearchErrors(result)
 		defer adviseAfterStop(ctx, stdio.err, o, reported, err)
 		defer adviseOnInsideNumbers(stdio.err, result)
