@@ -315,20 +315,29 @@ func TestWhoAddsHeadersToWhichMessage(t *testing.T) {
 	assert.Empty(t, failed.Headers)
 }
 
-func TestReplayDropsOnlyADeadlineThatHasPassed(t *testing.T) {
+func TestReplayDropsOnlyADeadlineThatHasPassedAndOnlyIfAllowed(t *testing.T) {
 	t.Parallel()
-	for left, isKept := range map[time.Duration]bool{-time.Hour: false, 0: false, time.Millisecond: true} {
+	for _, c := range []struct {
+		left                 time.Duration
+		allowExpired, isKept bool
+	}{
+		{left: -time.Hour, allowExpired: true},
+		{left: 0, allowExpired: true},
+		{left: time.Millisecond, allowExpired: true, isKept: true},
+		{left: -time.Hour, isKept: true},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			p, sender := recordedPublisher(t, Config{})
-			deadline := time.Now().Add(left).UnixMilli()
+			deadline := time.Now().Add(c.left).UnixMilli()
 			failed := thirdAttempt()
 			failed.Headers[HeaderDeadline] = deadline
 			failed.Headers[headerExpiryApplies] = false
-			_, err := move(t, p, wire.Republished{Delivery: failed, Received: failed, Target: wire.ToQueue, Queue: "jobs"})
+			m := wire.Republished{Delivery: failed, Received: failed, Target: wire.ToQueue, Queue: "jobs", AllowExpired: c.allowExpired}
+			_, err := move(t, p, m)
 			require.NoError(t, err)
 
 			headers := sender.last().Publishing.Headers
-			assert.Equal(t, isKept, headers[HeaderDeadline] == deadline, left)
+			assert.Equal(t, c.isKept, headers[HeaderDeadline] == deadline, c)
 			assert.NotContains(t, headers, headerExpiryApplies, "consumers must enforce the deadline again")
 		})
 	}

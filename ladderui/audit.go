@@ -98,6 +98,7 @@ func (s selection) describe(q queue, label string) string {
 	add(s.Except != "", "not containing", `"`+s.Except+`"`)
 	add(s.Since != "", "from", at(s.filter.Since))
 	add(s.Until != "", "until", at(s.filter.Until))
+	add(s.Expired != "", "whose deadline had passed by", at(s.expiredBy))
 	return strings.Join(words, ", ")
 }
 

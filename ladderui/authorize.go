@@ -108,7 +108,7 @@ func (h *handler) allowsTextFilter(r *request, name string) bool {
 // listParameters are the parameters that narrow a list. A search ignores them, so Authorize must not
 // see those that a user has added to the search's address.
 var listParameters = []string{
-	"after", "all", "destination", "due", "except", "for-key", "from", "group", "id", "only",
+	"after", "all", "destination", "due", "except", "expired", "for-key", "from", "group", "id", "only",
 	"page", "period", "queue", "search", "since", "stopped", "unsendable", "until", "zone",
 }
 

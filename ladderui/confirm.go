@@ -56,7 +56,7 @@ type confirmPage struct {
 	Suggestion     string
 	QueueHint      string
 	HasUserIDs     bool // at least one message has a UserId
-	PastDeadline   int  // how many failed messages have a deadline that has passed
+	KeptExpired    int  // how many selected messages a replay leaves; Messages does not count them
 	// The form's fields, as the user typed them.
 	To, Rate, Note string
 
@@ -69,8 +69,14 @@ func (p *confirmPage) LeavesNumbers() bool {
 	return errors.Is(errors.Join(p.WhyLeft...), ops.ErrInsideNumber)
 }
 
-func (p *confirmPage) Link() template.URL {
-	return withCheckedKeys(p.Selection.Link("confirm", "do", p.Verb), p.CheckedKeys)
+// Link returns the URL of this page. The arguments are name-value pairs of parameters to change.
+func (p *confirmPage) Link(more ...string) template.URL {
+	return withCheckedKeys(p.Selection.Link("confirm", append(more, "do", p.Verb)...), p.CheckedKeys)
+}
+
+// AllowsExpired reports whether the user asks to replay failed messages without their deadline.
+func (p *confirmPage) AllowsExpired() bool {
+	return p.Verb == verbReplay && p.Queue.ParkingLadder == nil && p.Selection.Expired != ""
 }
 
 // showConfirm counts the selected messages and asks for confirmation. On a POST, it replays or
@@ -143,6 +149,12 @@ func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (e
 		return selected && (whole || checked.Take(m.Key))
 	}
 	count := func(m message) {
+		// The fingerprint includes expired messages, or each deadline that passes would void it.
+		p.keys = append(p.keys, m.Key)
+		if p.Verb == verbReplay && m.IsExpired() && !p.AllowsExpired() {
+			p.KeptExpired++
+			return
+		}
 		all.Add(m.Message)
 		p.add(m, t)
 	}
@@ -165,7 +177,7 @@ func (h *handler) countSelected(r *request, p *confirmPage, t *replayTargets) (e
 	// affects only the counted messages.
 	shown := p.Queue
 	shown.MayChange = false
-	summary := newGroupSummary(all.Sorted(), len(p.keys), ops.Scan{}, shown, p.Selection)
+	summary := newGroupSummary(all.Sorted(), len(p.keys)-p.KeptExpired, ops.Scan{}, shown, p.Selection)
 	p.groupSummary = summary.Largest(maxConfirmGroups)
 	p.Fingerprint = fingerprintOf(p.keys)
 	p.NeedsConfirmation = true
@@ -208,11 +220,7 @@ func (p *confirmPage) tryDrop(
 }
 
 func (p *confirmPage) add(m message, t *replayTargets) {
-	p.keys = append(p.keys, m.Key)
 	p.HasUserIDs = p.HasUserIDs || m.HasUserID()
-	if m.LosesDeadline() {
-		p.PastDeadline++
-	}
 	if len(p.CheckedKeys) > 0 {
 		p.checkedIDs = append(p.checkedIDs, m.Name())
 	}
@@ -244,10 +252,11 @@ func (p *confirmPage) parseAction(fingerprint string, t *replayTargets) (action 
 	if !ok {
 		return action, errors.New("the messages must be counted first")
 	}
-	action = messageAction{verb: p.Verb, note: p.Note, filter: describeIDs(p.checkedIDs)}
+	action = messageAction{verb: p.Verb, note: p.Note, filter: describeIDs(p.checkedIDs), allowExpired: p.AllowsExpired()}
 	action.keys = slices.DeleteFunc(p.keys, func(k overview.MessageKey) bool { return k.UnixMilli > seen.newest })
+	action.messages = min(len(action.keys), p.Messages)
 	switch {
-	case len(action.keys) == 0 || fingerprintOf(action.keys) != seen:
+	case action.messages == 0 || fingerprintOf(action.keys) != seen:
 		return action, errors.New("these messages have changed since they were counted, or the form came twice: check them again")
 	case len(p.CheckedKeys) == 0:
 		action.filter = p.Selection.describe(p.Queue, p.Groups[0].Label)
@@ -261,7 +270,7 @@ func (p *confirmPage) parseAction(fingerprint string, t *replayTargets) (action 
 	case action.overrideTarget != "" && p.Queue.ParkingLadder != nil && !t.has(action.overrideTarget):
 		return action, fmt.Errorf("no queue is bound to destination %.255q", action.overrideTarget)
 	}
-	action.rate, err = p.parseRate(len(action.keys))
+	action.rate, err = p.parseRate(action.messages)
 	return action, err
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/text/content"
+	"github.com/rabbitladder/ladder/ops"
 )
 
 // maxEditableBytes is the size of the largest body that the page lets users edit.
@@ -56,9 +57,15 @@ func (h *handler) replayCorrected(r *request, q queue, m *message, typed string)
 	}
 	ctx, cancel := r.detachedContext()
 	defer cancel()
-	operator := h.auditedOperator(r, describeIDs([]string{m.Name()}))
+	description := describeIDs([]string{m.Name()})
+	options := []ops.ReplayFailedOption{r.userIDOption()}
+	if r.PostForm.Has("allow-expired") {
+		description = withoutDeadline + description
+		options = append(options, ops.AllowExpired())
+	}
+	operator := h.auditedOperator(r, description)
 	matches := func(d *ladder.Delivery) bool { return newFailedMessage(d).Key == m.Key }
-	result, err := operator.CorrectFailed(ctx, q.Name, matches, []byte(typed), r.userIDOption())
+	result, err := operator.CorrectFailed(ctx, q.Name, matches, []byte(typed), options...)
 	err = errors.Join(append(resultErrors(result), err)...)
 	switch {
 	case err != nil && result.Done > 0:

@@ -32,6 +32,7 @@ type message struct {
 
 	failed       *ladder.Delivery // nil for a parked message
 	parked       *ops.Parked      // nil for a failed message
+	hasFailed    bool             // unlike failed, it stays set in a messageRow
 	headers      amqp.Table
 	body         []byte // possibly compressed; see decodeBody
 	unsearchable bool   // the search failed on this message, for example on an undecodable body
@@ -50,6 +51,7 @@ func newFailedMessage(d *ladder.Delivery) message {
 		Encoding:    d.ContentEncoding,
 		Origin:      sheet.OriginOf(d),
 		failed:      d,
+		hasFailed:   true,
 		headers:     d.Headers,
 		body:        d.Body,
 	}
@@ -83,11 +85,6 @@ func newParkedMessage(p ops.Parked) message {
 // Name returns the message's ID for display, or a placeholder.
 func (m message) Name() string {
 	return cmp.Or(humanize.Shorten(m.MessageID, 255), "message without ID")
-}
-
-// LosesDeadline reports whether a replay would drop the message's deadline, because it has passed.
-func (m message) LosesDeadline() bool {
-	return m.failed != nil && overview.MissesDeadline(time.Now(), m.Deadline)
 }
 
 // decodeBody decompresses the body. On failure it returns the raw body and an error.

@@ -32,6 +32,8 @@ type messageAction struct {
 	// destination for parked messages, and a queue for failed messages.
 	overrideTarget string
 	rate           float64 // messages per second, or 0 for no limit
+	allowExpired   bool    // the user has confirmed that messages lose a deadline that has passed
+	messages       int     // how many of the keys a replay is expected to send
 	filter, note   string  // recorded in the journal: which messages the user chose, and why
 }
 
@@ -56,12 +58,13 @@ func (*handler) redirectToConfirm(r *request) (template.URL, error) {
 	}
 	link := s.Link("confirm", "do", verb, "to", r.PostForm.Get("to"))
 	checked := r.PostForm["id"]
+	needsAnswer := r.PostForm.Has("stranded") || s.Expired != ""
 	switch {
 	case scope == "all":
 		return link, nil
 	case scope != "selected" || len(checked) == 0:
 		return "", nil
-	case len(checked) == 1 && verb == verbReplay && !r.PostForm.Has("stranded"):
+	case len(checked) == 1 && verb == verbReplay && !needsAnswer:
 		return "", nil
 	}
 	return withCheckedKeys(link, checked), nil
@@ -115,6 +118,9 @@ func (h *handler) replayOrDrop(r *request, q queue, s selection, action messageA
 	if action.verb == verbReplay && action.overrideTarget != "" {
 		action.filter = "to " + action.overrideTarget + ": " + action.filter
 	}
+	if action.allowExpired {
+		action.filter = withoutDeadline + action.filter
+	}
 	note := r.describeClient()
 	if action.note != "" {
 		note = action.note + " (" + note + ")"
@@ -138,7 +144,11 @@ func (h *handler) replayOrDrop(r *request, q queue, s selection, action messageA
 	case action.verb == verbDrop:
 		result, err = operator.DropParked(ctx, note, takeParked, untilDone)
 	case q.ParkingLadder == nil:
-		result, err = operator.ReplayFailed(ctx, q.Name, takeFailed, untilDone, r.userIDOption(), ops.To(action.overrideTarget))
+		options := []ops.ReplayFailedOption{untilDone, r.userIDOption(), ops.To(action.overrideTarget)}
+		if action.allowExpired {
+			options = append(options, ops.AllowExpired())
+		}
+		result, err = operator.ReplayFailed(ctx, q.Name, takeFailed, options...)
 	default:
 		result, err = operator.ReplayParked(ctx, func(p ops.Parked) string {
 			if !takeParked(p) {
@@ -157,7 +167,7 @@ func (h *handler) replayOrDrop(r *request, q queue, s selection, action messageA
 // caller must not write to the page until stop has returned.
 func (r *request) startCountdown(action messageAction) (stop func()) {
 	ctx, cancel := context.WithCancel(r.Context())
-	end := time.Now().Add(time.Duration(float64(len(action.keys)) / action.rate * float64(time.Second)))
+	end := time.Now().Add(time.Duration(float64(action.messages) / action.rate * float64(time.Second)))
 	group := safe.Group{Logger: r.logger}
 	group.Go("the countdown of a replay", func() {
 		for ticks := time.Tick(time.Second); ctx.Err() == nil; {
@@ -165,7 +175,7 @@ func (r *request) startCountdown(action messageAction) (stop func()) {
 			if left := time.Until(end).Round(time.Second); left > 0 {
 				rest = "That takes about " + commandline.InWords(left) + " more."
 			}
-			r.writeProgress(fmt.Sprintf("Replaying %s at %v a second. %s The replay goes on if you leave this page.", humanize.Count(len(action.keys), "message"), action.rate, rest))
+			r.writeProgress(fmt.Sprintf("Replaying %s at %v a second. %s The replay goes on if you leave this page.", humanize.Count(action.messages, "message"), action.rate, rest))
 			select {
 			case <-ticks:
 			case <-ctx.Done():

@@ -21,9 +21,11 @@ type selection struct {
 	// The search form's fields. In Since and Until, parseSelection replaces a relative time such as
 	// "2h ago", "now" or "18:06" with a timestamp.
 	Text, Except, Since, Until, Zone string
+	Expired                          string // see parseExpired
 
-	filter ops.Filter
-	zone   *time.Location
+	filter    ops.Filter
+	expiredBy time.Time
+	zone      *time.Location
 }
 
 const maxSearchBytes = 1000
@@ -40,6 +42,9 @@ func parseSelection(r *request) (s selection, err error) {
 		Since:  typed("since"),
 		Until:  typed("until"),
 		Zone:   typed("zone"),
+	}
+	if s.Expired, s.expiredBy, err = parseExpired(typed("expired")); err != nil {
+		return s, err
 	}
 	if n := max(len(s.Text), len(s.Except)); n > maxSearchBytes {
 		return s, fmt.Errorf("the text to search for has %s: must have at most %s", humanize.Count(n, "byte"), humanize.Number(maxSearchBytes))
@@ -84,8 +89,8 @@ func toAbsoluteTime(typed string, at time.Time, zone *time.Location) (string, ti
 	return at.In(zone).Format(commandline.WithOffset), at
 }
 
-// HasFilter reports whether the user searches by customer key, text or time.
-func (s selection) HasFilter() bool { return s.ForKey+s.Text+s.Except+s.Since+s.Until != "" }
+// HasFilter reports whether the user searches by customer key, text, time or deadline.
+func (s selection) HasFilter() bool { return s.ForKey+s.Text+s.Except+s.Since+s.Until+s.Expired != "" }
 
 // Link returns the URL of a page with the selection. Further arguments are name-value pairs that
 // add or replace URL parameters.
@@ -98,6 +103,7 @@ func (s selection) Link(page string, more ...string) template.URL {
 		"except", s.Except,
 		"since", s.Since,
 		"until", s.Until,
+		"expired", s.Expired,
 		"zone", s.Zone,
 	}
 	return pageURL(page, append(pairs, more...)...)
@@ -105,7 +111,7 @@ func (s selection) Link(page string, more ...string) template.URL {
 
 func (s selection) matchFailed(d *ladder.Delivery) (m message, selected bool) {
 	m = newFailedMessage(d)
-	if s.inGroup(m) {
+	if s.inGroup(m) && s.matchesDeadline(m) {
 		var err error
 		selected, err = s.filter.CheckFailed(d)
 		m.unsearchable = err != nil
@@ -115,7 +121,7 @@ func (s selection) matchFailed(d *ladder.Delivery) (m message, selected bool) {
 
 func (s selection) matchParked(p ops.Parked) (m message, selected bool) {
 	m = newParkedMessage(p)
-	if s.inGroup(m) {
+	if s.inGroup(m) && s.matchesDeadline(m) {
 		var err error
 		selected, err = s.filter.CheckParked(p)
 		m.unsearchable = err != nil

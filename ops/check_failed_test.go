@@ -38,7 +38,7 @@ func TestAdviceQuotesTheFailedQueue(t *testing.T) {
 			require.Contains(t, d.findings[0].Remedy, "`ladder failed "+verb+" "+want+"`")
 		}
 		require.Contains(t, d.findings[0].Remedy, "--except 'message is too old'", "a replay would send expired passwords")
-		require.Contains(t, d.findings[0].Remedy, "after a deadline that has passed")
+		require.Contains(t, d.findings[0].Remedy, "leaves messages whose deadline has passed, which --expired selects")
 		require.Contains(t, ladder.ErrTooOld.Error(), "message is too old")
 	}
 }

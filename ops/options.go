@@ -36,8 +36,8 @@ type ReplayOption interface {
 	isReplayOption()
 }
 
-// A ReplayFailedOption is [To], [Incomplete] or a [ReplayOption]. [Operator.ReplayFailed] and
-// [Operator.CorrectFailed] take it.
+// A ReplayFailedOption is [To], [Incomplete], [AllowExpired] or a [ReplayOption].
+// [Operator.ReplayFailed] and [Operator.CorrectFailed] take it.
 type ReplayFailedOption interface {
 	readOptionSetter
 	isReplayFailedOption()
@@ -96,6 +96,13 @@ func Incomplete() ReplayFailedOption {
 	return readOption(func(o *readOptions) { o.allowIncomplete = true })
 }
 
+// AllowExpired makes a replay or a correction include failed messages whose deadline has passed.
+// They lose that deadline, so their handlers run. By default, they stay; see [ErrExpired]. To
+// replay only such messages, also choose them with Filter.Expired.
+func AllowExpired() ReplayFailedOption {
+	return readOption(func(o *readOptions) { o.allowExpired = true })
+}
+
 // Unmarked makes a drop also delete the unmarked messages that [Operator.ListFailed] lists, such as
 // those in an error queue of Spring. By default they stay, because they may never have failed.
 func Unmarked() DropFailedOption {
@@ -116,6 +123,7 @@ type readOptions struct {
 	onUnseen        func(string) // can be nil
 	replayTarget    string       // "" means the queue that a message failed in
 	allowIncomplete bool
+	allowExpired    bool
 	dropUnmarked    bool
 	dropUserIDs     bool
 

@@ -49,6 +49,8 @@ type Result struct {
 	HoldingUnknown bool `json:"holding_unknown,omitempty"`
 	// KeptForUserID is how many of the messages in Kept stayed because of [ErrUserID].
 	KeptForUserID int `json:"kept_for_user_id,omitempty"`
+	// KeptExpired is how many of the messages in Kept stayed because of [ErrExpired].
+	KeptExpired int `json:"kept_expired,omitempty"`
 	// DroppedUserIDs is how many messages were republished without their UserId; see [DropUserIDs].
 	DroppedUserIDs int `json:"dropped_user_ids,omitempty"`
 }
@@ -57,6 +59,7 @@ func (r *Result) add(other Result) {
 	r.Done += other.Done
 	r.Kept += other.Kept
 	r.KeptForUserID += other.KeptForUserID
+	r.KeptExpired += other.KeptExpired
 	r.DroppedUserIDs += other.DroppedUserIDs
 	r.Unseen = append(r.Unseen, other.Unseen...)
 	r.Shared = r.Shared || other.Shared

@@ -15,7 +15,7 @@ import (
 
 // listFlags are the flags of commands that list failed or parked messages.
 type listFlags struct {
-	filterFlags
+	messageFilterFlags
 	mostFlag
 }
 

@@ -26,7 +26,7 @@ type parkingCommands struct {
 // is bound to its destination.
 type parkedSelection struct {
 	destinationFlags
-	filterFlags
+	messageFilterFlags
 }
 
 type destinationFlags struct {

@@ -51,7 +51,7 @@ func newShownFailed(d *ladder.Delivery) shownMessage {
 		{"Reason", f.Reason},
 		{"Attempts", strconv.Itoa(f.Attempts)},
 		{"Was due", formatIfSet(d.NotBefore)},
-		{"Deadline", formatIfSet(sheet.DeadlineOf(d.Headers))},
+		{"Deadline", describeDeadline(d)},
 		{"Expires", formatIfSet(sheet.ExpirationOf(f.Expires, d.Headers))},
 		{"First failure", formatIfSet(f.First)},
 		{"Last failure", formatIfSet(f.Last)},

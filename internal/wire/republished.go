@@ -40,6 +40,8 @@ type Republished struct {
 	Exchange string
 	// AllowIncomplete sends the message even if unreadable headers were removed from it.
 	AllowIncomplete bool
+	// AllowExpired removes a deadline that has passed, so that the consumer calls its handler.
+	AllowExpired bool
 	// Bare sends the message without the ladder's headers, through the default exchange.
 	Bare bool
 }

@@ -64,7 +64,7 @@ func TestOnlyAReplayOfAFailedMessageDropsItsDeadline(t *testing.T) {
 	assert.Contains(t, failed[0].Failure.Reason, ladder.ErrTooOld.Error())
 	assert.WithinDuration(t, deadline, failed[0].Expires, 0)
 
-	s.does(1)(s.operator.CorrectFailed(ctx, boundQueue, byReminderKey.Failed, []byte("new")))
+	s.does(1)(s.operator.CorrectFailed(ctx, boundQueue, byReminderKey.Failed, []byte("new"), ops.AllowExpired()))
 	replayed := got.WaitFor(t, 1)[0]
 	assert.Equal(t, reminderKey, replayed.TimerKey)
 	assert.Zero(t, replayed.Expires)
@@ -79,6 +79,52 @@ func TestOnlyAReplayOfAFailedMessageDropsItsDeadline(t *testing.T) {
 		assert.ElementsMatch(c, []ops.NoteKind{ops.NoteStopped, ops.NoteReplayed, ops.NoteFailed, ops.NoteCorrected, ops.NoteRetried}, kinds)
 		assert.Len(c, slices.Collect(j.Retries(query)), 1)
 	})
+}
+
+func TestReplayLeavesExpiredMessages(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, brokertest.For(t).Broker, fixture.Slow())
+	ctx := fixture.Unhurried(t)
+	const queue, expired = "sms", 120 // more than Result.Errors can hold
+	s.failIn(queue, nil, 0)
+	put := func(n int, failedQueue, header string, at time.Time) {
+		s.put(ladder.FailedQueue(queue), n, func(int) amqp.Publishing {
+			m := failedIn(failedQueue, header)
+			m.Headers[header] = at.UnixMilli()
+			return m
+		})
+	}
+	past := time.Now().Add(-time.Hour)
+	future := time.Now().Add(time.Hour)
+	put(expired, queue, ladder.HeaderDeadline, past)
+	put(1, queue, ladder.HeaderDeadline, future)
+	put(1, queue, ladder.HeaderExpires, past)
+	put(1, "deleted", ladder.HeaderDeadline, future)
+
+	for _, options := range [][]ops.ReplayFailedOption{{ops.DryRun()}, nil} {
+		result, err := s.operator.ReplayFailed(ctx, queue, nil, options...)
+		require.NoError(t, err)
+		assert.Equal(t, []int{2, expired + 1, expired}, []int{result.Done, result.Kept, result.KeptExpired})
+		require.Len(t, result.Errors, 2)
+		assert.ErrorIs(t, result.Errors[0], ops.ErrExpired)
+		assert.ErrorIs(t, result.Errors[1], ladder.ErrUnroutable)
+	}
+	useful := s.take(queue)
+	require.Len(t, useful, 2)
+	assert.WithinDuration(t, future, useful[0].Expires, time.Millisecond)
+	assert.Zero(t, useful[1].Expires)
+
+	onlyExpired := ops.Filter{Expired: true}.Failed
+	result, err := s.operator.CorrectFailed(ctx, queue, onlyExpired, []byte("new"))
+	require.NoError(t, err)
+	assert.Equal(t, []int{0, 1}, []int{result.Done, result.KeptExpired})
+
+	result, err = s.operator.ReplayFailed(ctx, queue, onlyExpired, ops.AllowExpired())
+	require.NoError(t, err)
+	assert.Equal(t, ops.Result{Done: expired, Kept: 1}, result)
+	for _, d := range s.take(queue) {
+		assert.Zero(t, d.Expires)
+	}
 }
 
 func TestParkedMessageKeepsItsDeadlineAndTimerKey(t *testing.T) {
@@ -96,6 +142,7 @@ func TestParkedMessageKeepsItsDeadlineAndTimerKey(t *testing.T) {
 	require.Len(t, parked, 1)
 	assert.Equal(t, reminderKey, parked[0].TimerKey)
 	assert.WithinDuration(t, deadline, parked[0].Expires, 0)
+	assert.True(t, ops.Filter{Expired: true}.Parked(parked[0]))
 
 	s.does(1)(to.operator.ReplayParked(ctx, func(ops.Parked) string { return boundDestination }, nil))
 	replayed := to.collect().WaitFor(t, 1)[0]
