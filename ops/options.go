@@ -127,8 +127,7 @@ type readOptions struct {
 	dropUnmarked    bool
 	dropUserIDs     bool
 
-	choosesAll bool      // set by the operation, if its caller has not selected any messages
-	onDelayed  func(int) // set by a scan; gets Scan.Delayed
+	onDelayed func(int) // set by a scan; gets Scan.Delayed
 }
 
 func newReadOptions[O readOptionSetter](options []O) (o readOptions) {

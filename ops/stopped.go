@@ -53,7 +53,6 @@ func (o *Operator) ReplayStopped(ctx context.Context, config ReplayStoppedConfig
 		return result, err
 	}
 	opts := newReadOptions(options)
-	opts.choosesAll = choose == nil
 	opts.dropUserIDs = opts.dropUserIDs || config.DropUserIDs
 	o, end := o.beginUnlessDry(ctx, ActionReplay, o.client.Ladder.StoppedQueue(), opts)
 	defer func() { end(result.Done, err) }()
@@ -123,7 +122,6 @@ func (r stoppedReplay) prepare(raw amqp.Delivery) (*replayMessage, error) {
 // DropStopped deletes stopped messages. It works like [Operator.DropParked].
 func (o *Operator) DropStopped(ctx context.Context, note string, choose func(Delayed) bool, options ...DropOption) (result Result, err error) {
 	opts := newReadOptions(options)
-	opts.choosesAll = choose == nil
 	o, end := o.beginDrop(ctx, o.client.Ladder.StoppedQueue(), note, opts)
 	defer func() { end(result.Done, err) }()
 	err = o.withStopped(ctx, func(routes *snapshot.Resolver) (err error) {
@@ -156,7 +154,6 @@ func (o *Operator) moveStopped(ctx context.Context, to *Operator, opts readOptio
 	if err := to.declareStopped(ctx); err != nil {
 		return Result{}, err
 	}
-	opts.choosesAll = true
 	return o.withReplayer(ctx, to, opts, func(p *replayer) error {
 		p.failFast = true
 		return p.replayQueue(ctx, o.client.Ladder.StoppedQueue(), func(raw amqp.Delivery) (*replayMessage, error) {

@@ -21,7 +21,6 @@ type queueDrop[T any] struct {
 	action    string // what the prompt asks about
 	kind      string // "failed", "parked" or "stopped"
 	selection filter
-	takesAll  bool // no filter is set
 	matches   func(T) bool
 	key       func(T) overview.MessageKey
 	drop      func(o *ops.Operator, note string, choose func(T) bool, options ...ops.DropOption) (ops.Result, error)
@@ -88,12 +87,8 @@ func (d queueDrop[T]) count(o *ops.Operator, counted *dropCount) (string, error)
 // chooser returns the function that chooses the messages to delete. After a prompt, that function
 // removes each chosen message from counted.
 func (d queueDrop[T]) chooser(counted overview.PendingKeys) func(T) bool {
-	switch {
-	case !d.Yes:
-		return func(message T) bool { return d.matches(message) && counted.Take(d.key(message)) }
-	case d.takesAll:
-		return nil // see ops.ErrDeliveryLimit
-	default:
+	if d.Yes {
 		return d.matches
 	}
+	return func(message T) bool { return d.matches(message) && counted.Take(d.key(message)) }
 }

@@ -58,8 +58,6 @@ func (c *destinationFlags) reportUnknownDestination(out io.Writer, err error) er
 	return err
 }
 
-func (c parkedSelection) takesAll() bool { return !c.isSet() && !c.hasDestination() }
-
 func (c parkedSelection) String() string { return "all messages" + c.describeDestination() }
 
 func (c *destinationFlags) describeDestination() (text string) {
@@ -142,9 +140,6 @@ func (c *parkingReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdi
 		}
 		return p.Destination
 	}
-	if c.takesAll() && c.To == "" {
-		choose = nil // see ops.ErrDeliveryLimit
-	}
 	result, err := o.ReplayParked(ctx, choose, func(r ops.Result) { show(r.Done) }, c.options(stdio)...)
 	end()
 	return c.reportUnknownDestination(stdio.err, reportSelected(stdio, flags, c.verb(), filter, result, err))
@@ -174,7 +169,6 @@ func (c *parkingDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 		action:    fmt.Sprintf("Delete %s of %s%s", c.parkedSelection, l.ParkingQueue(), filter.String()),
 		kind:      "parked",
 		selection: filter,
-		takesAll:  c.takesAll(),
 		matches:   func(p ops.Parked) bool { return c.matches(filter, p) },
 		key:       overview.KeyOfParked,
 		drop: func(o *ops.Operator, note string, choose func(ops.Parked) bool, options ...ops.DropOption) (ops.Result, error) {

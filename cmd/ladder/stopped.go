@@ -103,10 +103,6 @@ func (c *stoppedReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdi
 	if c.To != nil {
 		details = append(details, fmt.Sprintf("to destination %q", *c.To))
 	}
-	var choose func(ops.Delayed) bool
-	if c.isSet() {
-		choose = selection.matches
-	}
 	details = c.appendRate(details...)
 	intent := flags.intent(selection.describeForJournal(details...), c.Note)
 	o = c.withRate(o).With(intent)
@@ -116,7 +112,7 @@ func (c *stoppedReplayCommand) Run(ctx context.Context, flags *ladderFlags, stdi
 		To:       optional.OrZero(c.To),
 		Progress: func(r ops.Result) { show(r.Done) },
 	}
-	result, err := o.ReplayStopped(ctx, config, choose, c.options(stdio)...)
+	result, err := o.ReplayStopped(ctx, config, selection.matches, c.options(stdio)...)
 	end()
 	selection.reportMisses(stdio.err, err)
 	return reportSelected(stdio, flags, c.verb(), selection.filter, result, err)
@@ -146,7 +142,6 @@ func (c *stoppedDropCommand) Run(ctx context.Context, flags *ladderFlags, stdio 
 		action:    fmt.Sprintf("Delete all stopped messages of %s%s", l, selection),
 		kind:      "stopped",
 		selection: selection.filter,
-		takesAll:  !c.isSet(),
 		matches:   selection.matches,
 		key:       overview.KeyOfStopped,
 		drop: func(o *ops.Operator, note string, choose func(ops.Delayed) bool, options ...ops.DropOption) (ops.Result, error) {
