@@ -11,6 +11,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/phrase"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/internal/timerroute"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -110,13 +111,20 @@ func describeIDs(ids []string) string {
 	return humanize.Count(len(ids), "message") + ": " + strings.Join(ids, ", ")
 }
 
+func describeDestination(destination string) string {
+	if exchange, _ := timerroute.Split(destination); exchange != "" {
+		return timerroute.Describe(destination)
+	}
+	return "destination " + destination
+}
+
 func describeKeys(destination string, keys ...string) string {
 	if len(keys) == 0 {
-		return "destination " + destination
+		return describeDestination(destination)
 	}
-	return "destination " + destination + ", key " + strings.Join(keys, ", key ")
+	return describeDestination(destination) + ", key " + strings.Join(keys, ", key ")
 }
 
 func describePrefix(destination, prefix string) string {
-	return "destination " + destination + ", prefix " + prefix
+	return describeDestination(destination) + ", prefix " + prefix
 }

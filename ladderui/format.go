@@ -12,6 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/internal/timerroute"
 )
 
 var templateFuncs = template.FuncMap{
@@ -31,6 +32,7 @@ var templateFuncs = template.FuncMap{
 	"elide":    elide,
 	"causes":   func() string { return overview.WhyNotFound },
 	"skipped":  overview.DescribeSkipped,
+	"route":    timerroute.Describe,
 	"key":      overview.QuoteKey,
 	"escape":   url.QueryEscape, // for form values, because browsers would change unescaped line breaks
 	"parts":    splitText,

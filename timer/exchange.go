@@ -7,12 +7,8 @@ import (
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/inside"
+	"github.com/rabbitladder/ladder/internal/timerroute"
 )
-
-// exchangePrefix starts the destinations of [ToExchange], which are stored and must never change.
-// No ordinary destination can have the word "#", so the two kinds cannot be confused.
-// That word is not the first, because a shell would take it for the start of a comment.
-const exchangePrefix = "exchange.#."
 
 // ToExchange returns the destination for timers and schedules that go to an exchange of yours, such
 // as "exchange.#.events~order.expired". Use it wherever this package takes a destination. A handler
@@ -22,34 +18,21 @@ const exchangePrefix = "exchange.#."
 // dropped. If the name or the routing key is invalid for every ladder, the methods of [Timers]
 // return [ladder.ErrInvalidDestination]. While the exchange is missing, relays keep trying.
 func ToExchange(exchange, routingKey string) string {
-	if strings.Contains(exchange, "~") {
-		exchange = "~" + exchange // makes the destination invalid, or it would name another exchange
-	}
-	return exchangePrefix + exchange + "~" + routingKey
-}
-
-// splitDestination is the inverse of [ToExchange]. For any other destination, it returns no
-// exchange and that destination.
-func splitDestination(destination string) (exchange, routingKey string) {
-	rest, hasPrefix := strings.CutPrefix(destination, exchangePrefix)
-	if exchange, routingKey, ok := strings.Cut(rest, "~"); hasPrefix && ok && exchange != "" {
-		return exchange, routingKey
-	}
-	return "", destination
+	return timerroute.Join(exchange, routingKey)
 }
 
 // toExchanges is the publish option that makes a publisher understand [ToExchange].
-var toExchanges = inside.Of(largestLadder).SplitDestinations(splitDestination)
+var toExchanges = inside.Of(largestLadder).SplitDestinations(timerroute.Split)
 
 // checkRoute checks a destination as far as that is possible without the relay's ladder.
 func checkRoute(destination string) error {
-	if !strings.HasPrefix(destination, exchangePrefix) {
+	if !strings.HasPrefix(destination, timerroute.Prefix) {
 		_, err := largestLadder.BindingKey(destination)
 		return err
 	}
-	exchange, routingKey := splitDestination(destination)
+	exchange, routingKey := timerroute.Split(destination)
 	if exchange == "" {
-		return fmt.Errorf(`%w %.300q: must be %sNAME~KEY, and the exchange's name must not be empty or contain "~"`, ladder.ErrInvalidDestination, destination, exchangePrefix)
+		return fmt.Errorf(`%w %.300q: must be %sNAME~KEY, and the exchange's name must not be empty or contain "~"`, ladder.ErrInvalidDestination, destination, timerroute.Prefix)
 	}
 	if err := inside.Of(largestLadder).CheckExchange(largestLadder, exchange); err != nil {
 		return fmt.Errorf("%w: %w", ladder.ErrInvalidDestination, err)

@@ -186,7 +186,7 @@ func (s parkedSchedule) problem() ops.Finding {
 // user's exchange. Such a destination needs no queue.
 func leadsToExchange(destination string) bool {
 	_, isAddress := entry.ParseExchangeAddress(destination)
-	return isAddress || strings.Contains(destination, ".#.") // only timer.ToExchange adds this word
+	return isAddress || isForExchange(destination)
 }
 
 // parkedSchedules finds the schedules whose destination has no queue. It looks for their messages

@@ -18,16 +18,18 @@ import (
 	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/sheet"
+	"github.com/rabbitladder/ladder/internal/timerroute"
 	"github.com/rabbitladder/ladder/ops"
 	"github.com/rabbitladder/ladder/timer"
 )
 
 type timersSchedulesCommand struct {
-	Destination string  `arg:"" optional:"" help:"The destination. Default: all."`
+	Destination *string `arg:"" optional:"" help:"The destination. Default: all."`
 	Prefix      string  `help:"Only schedules whose keys begin with this."`
 	Search      *string `help:"Only schedules whose keys contain this text. Letter case does not matter." placeholder:"TEXT"`
 	Stopped     bool    `help:"Only schedules that are paused or overdue."`
 	Most        int     `help:"The most schedules to list. With -o json or -o csv, the default is all." default:"100" aliases:"limit"`
+	timersExchangeFlag
 }
 
 func (timersSchedulesCommand) Help() string {
@@ -43,6 +45,7 @@ Examples:
 
 type listedSchedule struct {
 	Destination string `json:"destination"`
+	exchangeFields
 	timer.ScheduleEntry
 	State string `json:"state"`
 }
@@ -60,25 +63,27 @@ func newListedSchedule(destination string, e timer.ScheduleEntry) listedSchedule
 	case e.Overdue:
 		state = "overdue"
 	}
-	return listedSchedule{destination, e, state}
+	return listedSchedule{destination, exchangeFieldsOf(destination), e, state}
 }
 
 func (c *timersSchedulesCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
 	limit, err := rowLimit(c.Most, flags, parsed)
-	if err := cmp.Or(err, checkNotBlank("search", c.Search)); err != nil {
+	destination, destinationErr := c.storedOrAll(c.Destination)
+	if err := cmp.Or(err, destinationErr, checkNotBlank("search", c.Search)); err != nil {
 		return err
 	}
-	var overdue, unreadable bool
+	var found, overdue, unreadable bool
 	options := timer.ListOptions{Prefix: c.Prefix, Contains: optional.OrZero(c.Search), Stopped: c.Stopped}
 	err = pagedList[timer.ScheduleEntry, listedSchedule]{
 		pluralNoun:  "schedules",
-		destination: c.Destination,
+		destination: destination,
 		options:     options,
 		limit:       limit,
 		fetchPage:   (*timer.Timers).Schedules,
 		key:         func(e timer.ScheduleEntry) string { return e.Key },
 		row: func(destination string, e timer.ScheduleEntry) listedSchedule {
 			s := newListedSchedule(destination, e)
+			found = true
 			overdue = overdue || s.Overdue
 			unreadable = unreadable || s.Error != ""
 			return s
@@ -87,6 +92,9 @@ func (c *timersSchedulesCommand) Run(ctx context.Context, flags *ladderFlags, pa
 	}.run(ctx, flags, stdio)
 	if err != nil {
 		return err
+	}
+	if !found {
+		printExchangeHint(ctx, flags, stdio, destination)
 	}
 	if overdue {
 		printProse(stdio.err, "A schedule is overdue. Check that a relay is running, and read its log.")
@@ -102,7 +110,7 @@ func printSchedules(out io.Writer, flags *ladderFlags, list iter.Seq[listedSched
 	case flags.wantsJSON():
 		return writeJSONList(out, list, func(s listedSchedule) listedSchedule { return s })
 	case flags.wantsCSV():
-		heading := []string{"destination", "key", "cron", "zone", "skip_late_seconds", "state", "error", "next", "next_zone", "second", "second_zone", "third", "third_zone", "job"}
+		heading := []string{"destination", "key", "cron", "zone", "skip_late_seconds", "state", "error", "next", "next_zone", "second", "second_zone", "third", "third_zone", "job", "exchange", "routing_key"}
 		return sheet.WriteAll(sheet.New(unescaped(out), heading, listedSchedule.csvRecord), list)
 	}
 	columns := []column{
@@ -130,7 +138,8 @@ func (s listedSchedule) csvRecord() []string {
 		clock, zone := sheet.Time(at, time.Local)
 		record = append(record, clock, zone)
 	}
-	return append(record, strconv.FormatBool(s.Job))
+	record = append(record, strconv.FormatBool(s.Job))
+	return s.appendTo(record...)
 }
 
 // tableRow returns the schedule's row in the table. Each time has its own zone abbreviation,
@@ -162,7 +171,7 @@ func (s listedSchedule) tableRow() []any {
 	if s.Job {
 		kind.text = "job"
 	}
-	return []any{s.Destination, s.Key, kind, s.Cron, s.Zone, skipLate, state, next, when, then, errorCell(s.Error)}
+	return []any{timerroute.Describe(s.Destination), s.Key, kind, s.Cron, s.Zone, skipLate, state, next, when, then, errorCell(s.Error)}
 }
 
 // printSchedulesHint tells the user if recurring schedules also match the selection, because the
@@ -173,7 +182,7 @@ func printSchedulesHint(ctx context.Context, flags *ladderFlags, stdio streams, 
 	_ = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
 		found, err := timers.Schedules(ctx, db, destination, options)
 		if len(found) > 0 {
-			printProse(stdio.err, fmt.Sprintf("There are matching schedules, which this command leaves out: see %s.", commandline.For("timers schedules", destination)))
+			printProse(stdio.err, fmt.Sprintf("There are matching schedules, which this command leaves out: see %s.", timersCommandFor("timers schedules", destination)))
 		}
 		return err
 	})
@@ -183,11 +192,12 @@ func printSchedulesHint(ctx context.Context, flags *ladderFlags, stdio streams, 
 type scheduleArguments struct {
 	Destination string `arg:"" help:"The destination of the schedule."`
 	Key         string `arg:"" help:"The key of the schedule."`
+	timersExchangeFlag
 	noteFlag
 }
 
 func (a *scheduleArguments) name() string {
-	return fmt.Sprintf("schedule %q for %s", a.Key, a.Destination)
+	return fmt.Sprintf("schedule %q for %s", a.Key, timerroute.Describe(a.stored(a.Destination)))
 }
 
 // A scheduleChange is a method of Timers, such as PauseRepeat. It takes a destination and a key,
@@ -197,7 +207,7 @@ type scheduleChange func(*timer.Timers, context.Context, timer.DB, string, strin
 func (a *scheduleArguments) apply(ctx context.Context, flags *ladderFlags, stdio streams, kind ops.ActionKind, change scheduleChange, done string) error {
 	var found bool
 	err := flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) (err error) {
-		found, err = change(timers, ctx, db, a.Destination, a.Key)
+		found, err = change(timers, ctx, db, a.stored(a.Destination), a.Key)
 		return err
 	})
 	if err != nil {
@@ -208,6 +218,7 @@ func (a *scheduleArguments) apply(ctx context.Context, flags *ladderFlags, stdio
 		defer flags.recordTimersAction(ctx, action)
 	} else {
 		done = fmt.Sprintf("There is no %s. %s lists the schedules.", a.name(), commandline.For("timers schedules"))
+		defer printExchangeHint(ctx, flags, stdio, a.stored(a.Destination))
 	}
 	outcome := timersOutcome{text: done, json: map[string]bool{"found": found}, failed: !found}
 	return outcome.print(flags, stdio)
@@ -298,7 +309,7 @@ func (c *timersEndCommand) Run(ctx context.Context, flags *ladderFlags, stdio st
 	if isJob {
 		hint = "The job will return while a relay has it in its list."
 		fmt.Fprintln(stdio.err, "This schedule is a job. It returns within a minute while a relay has it in RelayConfig.Jobs.")
-		fmt.Fprintf(stdio.err, "To stop its runs, pause it instead: %s.\n", commandline.For("timers pause", c.Destination, c.Key))
+		fmt.Fprintf(stdio.err, "To stop its runs, pause it instead: %s.\n", timersCommandFor("timers pause", c.stored(c.Destination), c.Key))
 	}
 	prompt := confirmPrompt{action: "Delete the " + c.name() + " and its unsendable runs", answer: "end", skip: c.Yes}
 	if err := prompt.askAboutTimers(ctx, flags, stdio); err != nil {
@@ -310,7 +321,7 @@ func (c *timersEndCommand) Run(ctx context.Context, flags *ladderFlags, stdio st
 // isJob reports whether the schedule exists and belongs to a relay's list of jobs.
 func (a *scheduleArguments) isJob(ctx context.Context, flags *ladderFlags) (isJob bool, err error) {
 	err = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
-		found, err := timers.Schedules(ctx, db, a.Destination, timer.ListOptions{Prefix: a.Key, Limit: 1})
+		found, err := timers.Schedules(ctx, db, a.stored(a.Destination), timer.ListOptions{Prefix: a.Key, Limit: 1})
 		isJob = slices.ContainsFunc(found, func(e timer.ScheduleEntry) bool { return e.Key == a.Key && e.Job })
 		return err
 	})

@@ -18,6 +18,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
+	"github.com/rabbitladder/ladder/internal/timerroute"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -26,6 +27,7 @@ type timerSelection struct {
 	Destination string  `arg:"" help:"The destination of the timer."`
 	Key         *string `arg:"" optional:"" help:"The key of the timer."`
 	Prefix      *string `help:"In place of a key: all timers whose keys begin with this. It must end with a separator, as order:42: does, and not with a letter or a digit." placeholder:"TEXT"`
+	timersExchangeFlag
 	noteFlag
 
 	tally string // identifies the timers that the prompt has counted; empty without a prompt
@@ -36,7 +38,7 @@ func (s *timerSelection) check() error {
 	case s.Key != nil && s.Prefix != nil:
 		return fmt.Errorf("%w: the key %q and --prefix %q exclude each other: pass one of them", errUsage, *s.Key, *s.Prefix)
 	case s.Key == nil && s.Prefix == nil:
-		return fmt.Errorf("%w: pass a key or --prefix: %s shows the keys", errUsage, commandline.For("timers list", s.Destination))
+		return fmt.Errorf("%w: pass a key or --prefix: %s shows the keys", errUsage, timersCommandFor("timers list", s.Destination))
 	}
 	return checkNotBlank("prefix", s.Prefix)
 }
@@ -53,11 +55,11 @@ func (s *timerSelection) checkPrefix(ctx context.Context, flags *ladderFlags) er
 }
 
 func (s *timerSelection) describePrefix() string {
-	return fmt.Sprintf("the timers for %s whose keys begin with %q", s.Destination, *s.Prefix)
+	return fmt.Sprintf("the timers for %s whose keys begin with %q", timerroute.Describe(s.Destination), *s.Prefix)
 }
 
 func (s *timerSelection) describeKey() string {
-	return fmt.Sprintf("the timer %q for %s", *s.Key, s.Destination)
+	return fmt.Sprintf("the timer %q for %s", *s.Key, timerroute.Describe(s.Destination))
 }
 
 // countFunc returns a function that counts the timers with the prefix, for a confirmation prompt.
@@ -157,8 +159,9 @@ func (s *timerSelection) reportVerdict(ctx context.Context, flags *ladderFlags, 
 		outcome.text = "It is too late. The message is being sent, or has already arrived."
 		outcome.failed = true
 	case timer.Absent:
-		outcome.text = "There is no such timer. It was sent or cancelled, or never existed."
+		outcome.text = fmt.Sprintf("There is no such timer: %q for %s. It was sent or cancelled, or never existed.", *s.Key, timerroute.Describe(s.Destination))
 		outcome.failed = true
+		defer printExchangeHint(ctx, flags, stdio, s.Destination)
 		defer printSchedulesHint(ctx, flags, stdio, s.Destination, timer.ListOptions{Prefix: *s.Key})
 	default:
 	}
@@ -180,10 +183,6 @@ type prefixChanges struct {
 
 // outcome describes the changes. aboutUnsendable says what became of the unsendable timers.
 func (c prefixChanges) outcome(verb, aboutUnsendable string) timersOutcome {
-	if c.Changed+c.TooLate == 0 {
-		const text = "There are no such timers. They were sent or cancelled, or never existed."
-		return timersOutcome{text: text, json: c, failed: true}
-	}
 	o := timersOutcome{text: fmt.Sprintf("%s %s.", verb, pluralize(c.Changed, "timer")), json: c}
 	if inFlight := c.TooLate - c.Unsendable; inFlight > 0 {
 		o.text += fmt.Sprintf("\nIt is too late for %s: being sent, or already arrived.", pluralize(inFlight, "timer"))
@@ -193,6 +192,14 @@ func (c prefixChanges) outcome(verb, aboutUnsendable string) timersOutcome {
 		o.text += "\n" + aboutUnsendable
 	}
 	return o
+}
+
+// reportNoMatch says that no timer has the prefix.
+func (s *timerSelection) reportNoMatch(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	defer printExchangeHint(ctx, flags, stdio, s.Destination)
+	text := fmt.Sprintf("There are no such timers: the prefix %q for %s. They were sent or cancelled, or never existed.",
+		*s.Prefix, timerroute.Describe(s.Destination))
+	return timersOutcome{text: text, json: prefixChanges{}, failed: true}.print(flags, stdio)
 }
 
 type timersCancelCommand struct {
@@ -212,10 +219,12 @@ Several messages without a delay can have the same key. The key then cancels onl
 
 Examples:
   ladder timers cancel reminders trial-ending:42
-  ladder timers cancel reminders --prefix order:42:`
+  ladder timers cancel reminders --prefix order:42:
+  ladder timers cancel --exchange tracking parcel.reminder parcel:7`
 }
 
 func (c *timersCancelCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	c.Destination = c.stored(c.Destination)
 	if err := c.check(); err != nil {
 		return err
 	}
@@ -289,6 +298,9 @@ func (c *timersCancelCommand) cancelAll(ctx context.Context, flags *ladderFlags,
 		return err
 	}
 	defer printSchedulesHint(ctx, flags, stdio, c.Destination, timer.ListOptions{Prefix: *c.Prefix})
+	if changes.Changed+changes.TooLate == 0 {
+		return c.reportNoMatch(ctx, flags, stdio)
+	}
 	defer flags.recordTimersAction(ctx, timersAction{
 		kind:   "cancel timers",
 		filter: c.describePrefix(),
@@ -329,6 +341,7 @@ Examples:
 }
 
 func (c *timersMoveCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	c.Destination = c.stored(c.Destination)
 	now := time.Now()
 	due := time.Time(c.At)
 	if c.Delay != nil {
@@ -435,6 +448,9 @@ func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, std
 		return err
 	}
 	defer printSchedulesHint(ctx, flags, stdio, c.Destination, timer.ListOptions{Prefix: *c.Prefix})
+	if changes.Changed+changes.TooLate == 0 {
+		return c.reportNoMatch(ctx, flags, stdio)
+	}
 	defer flags.recordTimersAction(ctx, timersAction{
 		kind:   "move timers",
 		filter: c.describePrefix() + ", by " + formatDuration(by),
@@ -450,6 +466,7 @@ func (c *timersMoveCommand) moveAll(ctx context.Context, flags *ladderFlags, std
 type timersResendCommand struct {
 	Destination string  `arg:"" help:"The destination of the timers."`
 	Prefix      *string `help:"Only timers whose keys begin with this." placeholder:"TEXT"`
+	timersExchangeFlag
 	noteFlag
 	ignoredYesFlag
 }
@@ -466,6 +483,7 @@ Examples:
 }
 
 func (c *timersResendCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
+	c.Destination = c.stored(c.Destination)
 	if err := checkNotBlank("prefix", c.Prefix); err != nil {
 		return err
 	}
@@ -482,9 +500,9 @@ func (c *timersResendCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 	if err != nil {
 		return err
 	}
-	selected := "the unsendable timers for " + c.Destination
+	selected := "the unsendable timers for " + timerroute.Describe(c.Destination)
 	if n > unsendable {
-		selected = "the failed timers for " + c.Destination
+		selected = "the failed timers for " + timerroute.Describe(c.Destination)
 	}
 	if c.Prefix != nil {
 		selected += fmt.Sprintf(" whose keys begin with %q", *c.Prefix)
@@ -493,7 +511,8 @@ func (c *timersResendCommand) Run(ctx context.Context, flags *ladderFlags, stdio
 	defer flags.recordTimersAction(ctx, action)
 	text := fmt.Sprintf(`Relays will try %s again. "ladder timers list --until 0s" shows those that fail again.`, pluralize(n, "timer"))
 	if n == 0 {
-		text = fmt.Sprintf("There are no such unsendable timers for %s.", c.Destination)
+		text = fmt.Sprintf("There are no such unsendable timers for %s.", timerroute.Describe(c.Destination))
+		defer printExchangeHint(ctx, flags, stdio, c.Destination)
 	}
 	outcome := timersOutcome{text: text, json: map[string]int{"resent": n}, failed: n == 0}
 	return outcome.print(flags, stdio)

@@ -64,7 +64,7 @@ func TestTimersWithAPrefix(t *testing.T) {
 	assert.JSONEq(t, `{"changed": 2, "too_late": 1, "unsendable": 0}`, r.out)
 	assert.Equal(t, ran{1, "Cancelled 2 timers.\nIt is too late for 1 timer: being sent, or already arrived.\n", ""}, s.do("cancel", "reminders", "--prefix", "a:", "--yes"))
 	assert.Equal(t, ran{0, "Cancelled 1 timer.\n", ""}, s.do("cancel", "reminders", "--prefix", "b:", "--yes"))
-	none := ran{1, "There are no such timers. They were sent or cancelled, or never existed.\n", ""}
+	none := ran{1, "There are no such timers: the prefix \"b:\" for reminders. They were sent or cancelled, or never existed.\n", ""}
 	assert.Equal(t, none, s.do("cancel", "reminders", "--prefix", "b:", "--yes"))
 	assert.Equal(t, none, s.do("move", "reminders", "--prefix", "b:", "--by", "1h", "--yes"))
 }
@@ -123,7 +123,7 @@ func TestUnsendableTimersAreListedAndResent(t *testing.T) {
 	r = s.do("list", "--unsendable", "--most", "1", "-o", "json")
 	assert.Regexp(t, `(?s)"destination": "billing".*"unsendable": true`, r.out)
 	assert.Contains(t, r.err, "more timers than this one")
-	assert.Regexp(t, `error,unsendable,deadline,deadline_zone\r\n(reminders,[ab]:1,.*,true,,\r\n){2}(.*,false,,\r\n){2}$`, s.do("list", "reminders", "-o", "csv").out)
+	assert.Regexp(t, `error,unsendable,deadline,deadline_zone,exchange,routing_key\r\n(reminders,[ab]:1,.*,true,,,,\r\n){2}(.*,false,,,,\r\n){2}$`, s.do("list", "reminders", "-o", "csv").out)
 	assert.Equal(t, 2, strings.Count(s.do("list", "reminders").out, "unsendable"))
 
 	for _, selection := range []string{"a:1 --delay 1h", "--prefix a: --by 1h --yes"} {

@@ -19,17 +19,21 @@ import (
 	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/sheet"
+	"github.com/rabbitladder/ladder/internal/timerroute"
 	"github.com/rabbitladder/ladder/timer"
 )
 
 type timersListCommand struct {
-	Destination string   `arg:"" optional:"" help:"The destination. Default: all with --since, --until or --unsendable. Otherwise, list the destinations that have timers or schedules."`
+	Destination *string  `arg:"" optional:"" help:"The destination. Default: all with --since, --until or --unsendable. Otherwise, list the destinations that have timers or schedules."`
 	Prefix      string   `help:"Only timers whose keys begin with this."`
 	Search      *string  `help:"Only timers whose keys contain this text. Letter case does not matter." placeholder:"TEXT"`
 	Since       []string `sep:"none" help:"Only timers that are due at this time or later: \"2026-12-24 09:00\" or 09:00 (today) in this machine's zone, now, or 2h for two hours from now." placeholder:"TIME"`
 	Until       []string `sep:"none" help:"Only timers that are due before this time. A date alone includes that day." placeholder:"TIME"`
 	Unsendable  bool     `help:"Only timers that relays have given up on. Without a destination, those of all destinations."`
 	Most        int      `help:"The most timers to list. With -o json or -o csv, the default is all." default:"100" aliases:"limit"`
+	timersExchangeFlag
+
+	destination string // as it is stored; empty for all
 }
 
 func (timersListCommand) Help() string {
@@ -45,6 +49,7 @@ Examples:
 
 type listedTimer struct {
 	Destination string `json:"destination"`
+	exchangeFields
 	timer.Entry
 	body cell
 }
@@ -53,7 +58,7 @@ type listedTimer struct {
 const timerBodyBytes = 2 << 10
 
 func resendCommandFor(destinations []string) string {
-	resend := commandline.For("timers resend", destinations[0])
+	resend := timersCommandFor("timers resend", destinations[0])
 	if len(destinations) > 1 {
 		resend += " (likewise for the other destinations)"
 	}
@@ -66,13 +71,16 @@ func unsendableHint(destinations []string) string {
 		",\nor correct them with `ladder timers schedule`, or delete them with `ladder timers cancel`.\n" + notReplacedHint
 }
 
-func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) error {
+func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed *kong.Context, stdio streams) (err error) {
+	if c.destination, err = c.storedOrAll(c.Destination); err != nil {
+		return err
+	}
 	limit, err := rowLimit(c.Most, flags, parsed)
 	filter, filterErr := c.filter()
 	switch err = cmp.Or(err, checkNotBlank("search", c.Search), filterErr); {
 	case err != nil:
 		return err
-	case c.Destination != "" || c.Unsendable || c.hasPeriod():
+	case c.destination != "" || c.Unsendable || c.hasPeriod():
 	case c.Search != nil:
 		return fmt.Errorf("%w: --search needs a destination: \"ladder timers list\" shows them", errUsage)
 	default:
@@ -84,7 +92,7 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	options := timer.ListOptions{Prefix: c.Prefix, Contains: optional.OrZero(c.Search), Unsendable: c.Unsendable}
 	list := pagedList[timer.Entry, listedTimer]{
 		pluralNoun:  "timers",
-		destination: c.Destination,
+		destination: c.destination,
 		options:     options,
 		limit:       limit,
 		fetchPage:   (*timer.Timers).List,
@@ -99,7 +107,7 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 			if e.BackingOff && !slices.Contains(backingOff, destination) {
 				backingOff = append(backingOff, destination)
 			}
-			return listedTimer{Destination: destination, Entry: e}
+			return listedTimer{Destination: destination, exchangeFields: exchangeFieldsOf(destination), Entry: e}
 		},
 		print: func(out io.Writer, list iter.Seq[listedTimer]) error { return c.print(out, flags, list) },
 	}
@@ -130,7 +138,8 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	case len(backingOff) > 0:
 		printProse(stdio.err, "Relays wait longer after each failed attempt. If the cause is gone, end the wait with "+resendCommandFor(backingOff)+".")
 	case len(zones) == 0 && !c.Unsendable:
-		printSchedulesHint(ctx, flags, stdio, c.Destination, options)
+		printSchedulesHint(ctx, flags, stdio, c.destination, options)
+		printExchangeHint(ctx, flags, stdio, c.destination)
 	}
 	return err
 }
@@ -140,20 +149,20 @@ func (c *timersListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 	case flags.wantsJSON():
 		return writeJSONList(out, list, func(e listedTimer) listedTimer { return e })
 	case flags.wantsCSV():
-		heading := []string{"destination", "key", "due", "due_zone", "message_id", "attempts", "error", "unsendable", "deadline", "deadline_zone"}
+		heading := []string{"destination", "key", "due", "due_zone", "message_id", "attempts", "error", "unsendable", "deadline", "deadline_zone", "exchange", "routing_key"}
 		record := func(e listedTimer) []string {
 			due, zone := sheet.Time(e.Due, time.Local)
 			deadline, deadlineZone := sheet.Time(e.Deadline, time.Local)
-			return []string{
+			return e.appendTo(
 				e.Destination, e.Key, due, zone, e.MessageID, strconv.Itoa(e.Attempts), e.Error, strconv.FormatBool(e.Unsendable),
 				deadline, deadlineZone,
-			}
+			)
 		}
 		return sheet.WriteAll(sheet.New(unescaped(out), heading, record), list)
 	}
-	emptyText := fmt.Sprintf("There are no such timers for %s.", c.Destination)
+	emptyText := fmt.Sprintf("There are no such timers for %s.", timerroute.Describe(c.destination))
 	firstColumn := 1 // omit the column "destination"
-	if c.Destination == "" {
+	if c.destination == "" {
 		emptyText = "There are no such timers."
 		firstColumn = 0
 	}
@@ -178,7 +187,7 @@ func (c *timersListCommand) print(out io.Writer, flags *ladderFlags, list iter.S
 		}
 		due := timeCell(e.Due)
 		when := commandline.FromNow(time.Until(e.Due))
-		cells := []any{e.Destination, e.Key, due, when, e.MessageID, e.Attempts, failure, deadlineCell(e.Deadline), e.body}
+		cells := []any{timerroute.Describe(e.Destination), e.Key, due, when, e.MessageID, e.Attempts, failure, deadlineCell(e.Deadline), e.body}
 		return cells[firstColumn:len(columns)]
 	})
 }
@@ -198,8 +207,15 @@ func listDestinations(ctx context.Context, flags *ladderFlags, stdio streams) er
 		_, err = fmt.Fprintln(stdio.out, "There are no timers.")
 		return err
 	}
+	hint := "These destinations have timers or schedules: see `ladder timers list DESTINATION` and `ladder timers schedules`."
+	if slices.ContainsFunc(destinations, isForExchange) {
+		hint += " For an exchange, pass --exchange NAME ROUTING-KEY."
+	}
+	for i, destination := range destinations {
+		destinations[i] = timerroute.Describe(destination)
+	}
 	_, err = fmt.Fprintln(stdio.out, strings.Join(destinations, "\n"))
-	printProse(stdio.err, "These destinations have timers or schedules: see `ladder timers list DESTINATION` and `ladder timers schedules`.")
+	printProse(stdio.err, hint)
 	return err
 }
 
@@ -210,7 +226,7 @@ func (c *timersListCommand) filter() (filter timer.Filter, err error) {
 		return filter, err
 	}
 	filter = timer.Filter{
-		Destination: c.Destination,
+		Destination: c.destination,
 		Prefix:      c.Prefix,
 		Contains:    optional.OrZero(c.Search),
 		Unsendable:  c.Unsendable,

@@ -15,6 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/timerlines"
+	"github.com/rabbitladder/ladder/internal/timerroute"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -23,6 +24,7 @@ type timersScheduleCommand struct {
 	File        *string  `arg:"" optional:"" help:"A file in UTF-8 with one JSON object on each line. Default: the standard input."`
 	IfAbsent    bool     `help:"Keep timers that wait or are unsendable, instead of replacing them."`
 	Deadline    timeFlag `help:"The deadline of the lines that have none, such as \"2027-01-02 15:04\" in this machine's zone." placeholder:"TIME"`
+	timersExchangeFlag
 	noteFlag
 	ignoredYesFlag
 }
@@ -71,6 +73,7 @@ func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, std
 		fmt.Fprintf(stdio.err, "Taking %q as the destination, and reading the standard input. To read that file, run %s.\n",
 			c.Destination, commandline.For("timers schedule DESTINATION", c.Destination))
 	}
+	c.Destination = c.stored(c.Destination)
 	if _, err := flags.databaseConfig(); err != nil {
 		return err
 	}
@@ -109,14 +112,14 @@ func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, std
 			pastDeadline++
 		}
 	}
-	stored := "timers for " + c.Destination
+	stored := "timers for " + timerroute.Describe(c.Destination)
 	if replaced > 0 {
 		stored += ", replacing " + pluralize(replaced, "existing timer")
 	}
 	scheduled := len(results) - kept
 	action := timersAction{kind: "schedule timers", filter: stored, note: c.Note, count: scheduled}
 	defer flags.recordTimersAction(ctx, action)
-	text := fmt.Sprintf("Scheduled %s for %s.", pluralize(scheduled, "timer"), c.Destination)
+	text := fmt.Sprintf("Scheduled %s for %s.", pluralize(scheduled, "timer"), timerroute.Describe(c.Destination))
 	if replaced > 0 {
 		text += fmt.Sprintf(" Replaced %s.", pluralize(replaced, "existing timer"))
 	}
@@ -141,7 +144,7 @@ func (c *timersScheduleCommand) warnOfNewDestination(ctx context.Context, flags 
 		found, err := timers.Schedules(ctx, db, c.Destination, timer.ListOptions{Limit: 1})
 		if err == nil && len(found) == 0 {
 			fmt.Fprintf(stdio.err, "There were no other timers or schedules for %s. Check its spelling: %s shows the destinations.\n",
-				c.Destination, commandline.For("timers list"))
+				timerroute.Describe(c.Destination), commandline.For("timers list"))
 		}
 		return err
 	})

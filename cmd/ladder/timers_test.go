@@ -108,7 +108,7 @@ func TestTimersCancelAndMove(t *testing.T) {
 	r = s.do("cancel", "reminders", "a", "--yes")
 	assert.Equal(t, ran{0, "The timer is cancelled. Its message will not be sent.\n", ""}, r)
 
-	const absent = "There is no such timer. It was sent or cancelled, or never existed.\n"
+	const absent = "There is no such timer: \"a\" for reminders. It was sent or cancelled, or never existed.\n"
 	assert.Equal(t, ran{1, absent, ""}, s.do("cancel", "reminders", "a", "--yes"))
 	assert.Equal(t, ran{1, absent, ""}, s.do("move", "reminders", "a", "--delay", "0s"))
 }

@@ -108,6 +108,21 @@ func TestTheSummaryOfAQueueNamesItsLargestGroup(t *testing.T) {
 	assert.Equal(t, "4 failed in mailer: no such mailbox, and 2 other reasons", q.Summary)
 }
 
+func TestTimersForAnExchangeAreNamedByIt(t *testing.T) {
+	t.Parallel()
+	s := newSearch(t, "ada", timersearch.Table{Name: timersearch.Timers, Rows: []timersearch.Row{
+		{Destination: "exchange.#.events~", Key: "ada", KeyMatches: true},
+		{Destination: "exchange.#.events~-odd", Key: "ada", KeyMatches: true},
+	}})
+	answer, err := s.searchTimers(t.Context())
+	require.NoError(t, err)
+	require.Len(t, answer.Places, 2)
+	assert.Equal(t, "exchange.#.events~", answer.Places[0].Name)
+	assert.Equal(t, `1 timer for exchange events, routing key "": "ada"`, answer.Places[0].Summary)
+	assert.Equal(t, []string{"ladder timers list --exchange events '' --search ada"}, answer.Places[0].Commands)
+	assert.Equal(t, []string{"ladder timers list --exchange events --search ada -- -odd"}, answer.Places[1].Commands)
+}
+
 func TestTimersAreGroupedByDestination(t *testing.T) {
 	t.Parallel()
 	s := newSearch(t, "-ada",

@@ -6,6 +6,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
+	"github.com/rabbitladder/ladder/internal/timerroute"
 	"github.com/rabbitladder/ladder/internal/timersearch"
 )
 
@@ -69,7 +70,7 @@ func (s Search) describeRows(kind PlaceKind, rows []timersearch.Row) Place {
 		verb = "timers schedules"
 	}
 	if !slices.ContainsFunc(rows, func(r timersearch.Row) bool { return !r.KeyMatches }) {
-		place.Commands = []string{s.command(s.DatabaseFlags, verb, place.Name, suggest.Flag("--search", s.Text))}
+		place.Commands = []string{s.timersCommand(verb, place.Name, suggest.Flag("--search", s.Text))}
 		return place
 	}
 	for _, row := range rows {
@@ -77,9 +78,18 @@ func (s Search) describeRows(kind PlaceKind, rows []timersearch.Row) Place {
 	}
 	place.Keys = slices.Compact(place.Keys) // the outbox can have several rows with one key
 	for _, key := range place.Keys[:min(len(place.Keys), MaxNamedKeys)] {
-		place.Commands = append(place.Commands, s.command(s.DatabaseFlags, verb+" --most 1", place.Name, suggest.Flag("--prefix", key)))
+		place.Commands = append(place.Commands, s.timersCommand(verb+" --most 1", place.Name, suggest.Flag("--prefix", key)))
 	}
 	return place
+}
+
+// timersCommand is like [Search.command], but its argument can be an empty routing key.
+func (s Search) timersCommand(verb, destination, filter string) string {
+	verb, argument := timerroute.Command(verb, destination)
+	if argument == "" {
+		verb += suggest.Arguments(suggest.Word, argument)
+	}
+	return s.command(s.DatabaseFlags, verb, argument, filter)
 }
 
 func summarizeRows(kind PlaceKind, rows []timersearch.Row) string {
@@ -101,5 +111,5 @@ func summarizeRows(kind PlaceKind, rows []timersearch.Row) string {
 		count = humanize.Count(len(rows), "schedule")
 	default:
 	}
-	return count + " for " + rows[0].Destination + ": " + ListKeys(named, len(rows))
+	return count + " for " + timerroute.Describe(rows[0].Destination) + ": " + ListKeys(named, len(rows))
 }
