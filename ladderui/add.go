@@ -105,7 +105,10 @@ func parseTimerLines(form url.Values) (all []timer.Timer, lines []int, err error
 		return nil, nil, err
 	}
 	now := time.Now().In(zone)
-	err = timerlines.Read([]byte(form.Get("lines")), now, form.Has("keep"), func(t timerlines.Timer) error {
+	err = timerlines.Read([]byte(form.Get("lines")), form.Get("destination"), now, form.Has("keep"), func(t timerlines.Timer) error {
+		if t.IsExported() {
+			return errors.New("this page would give the message a new ID: import an export with `ladder timers schedule`")
+		}
 		lines = append(lines, t.Line)
 		all = append(all, timer.Timer{
 			Destination: form.Get("destination"),

@@ -41,6 +41,19 @@ func TestAddTimersInTheBrowser(t *testing.T) {
 	}
 }
 
+func TestAddRefusesExportsAndOtherDestinations(t *testing.T) {
+	t.Parallel()
+	s := newTimerSite(t)
+	for line, says := range map[string]string{
+		`{"key": "a", "at": "2020-01-01", "message_id": "0b5c1a52-7a51-4c0e-9d3b-000000000001"}`: "import an export with",
+		`{"key": "a", "delay": "1h", "destination": "other"}`:                                    "the timer is for other",
+	} {
+		_, page := s.ask(http.MethodPost, "add", s.addForm(line))
+		require.Contains(t, page, says)
+	}
+	require.Empty(t, s.list(destination))
+}
+
 func TestAddTimersOnce(t *testing.T) {
 	t.Parallel()
 	s := newTimerSite(t)

@@ -67,11 +67,11 @@ var scheduleManySQL = `
 WITH parsed AS MATERIALIZED (
     SELECT * FROM ROWS FROM (json_to_recordset($1::text::json) AS (
         destination text, key text, at timestamptz, micros bigint, content_type text, headers text, body text, if_absent boolean,
-        undelayed int, is_older boolean
+        undelayed int, is_older boolean, given_id uuid
     )) WITH ORDINALITY WHERE ` + expectFewSQL("ordinality") + `
 ), grouped AS MATERIALIZED (` + reservePlacesSQL(`count(undelayed) FROM parsed`) + `
 ), placed AS (
-    SELECT *, ` + newIDSQL + ` AS id
+    SELECT *, coalesce(given_id, ` + newIDSQL + `) AS id
     FROM (SELECT *, (SELECT group_due FROM grouped), (SELECT first_place FROM grouped) + undelayed - 1 AS place FROM parsed) AS p
 ), given AS MATERIALIZED (
     SELECT ordinality, destination COLLATE "C", id, if_absent,

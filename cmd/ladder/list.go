@@ -29,11 +29,14 @@ func rowLimit(limit int, flags *ladderFlags, parsed *kong.Context) (int, error) 
 	if limit < 1 {
 		return 0, fmt.Errorf("%w: --most %d: must be at least 1", errUsage, limit)
 	}
-	setsMost := func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == "most" }
-	if flags.isForProgram() && !slices.ContainsFunc(parsed.Path, setsMost) {
+	if flags.isForProgram() && !setsMost(parsed) {
 		return math.MaxInt, nil
 	}
 	return limit, nil
+}
+
+func setsMost(parsed *kong.Context) bool {
+	return slices.ContainsFunc(parsed.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == "most" })
 }
 
 // A queueList scans failed, parked or stopped messages, and prints those that match the flags.

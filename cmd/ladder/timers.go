@@ -19,7 +19,7 @@ import (
 )
 
 type timersCommands struct {
-	List     timersListCommand     `cmd:"" help:"List the timers of a destination or a period, including those that are being sent or are unsendable."`
+	List     timersListCommand     `cmd:"" help:"List or export the timers of a destination or a period, including those that are being sent or are unsendable."`
 	Schedule timersScheduleCommand `cmd:"" help:"Store timers from JSON lines: all of them or none."`
 	Cancel   timersCancelCommand   `cmd:"" help:"Cancel a timer, or all with a prefix. Their messages are never sent."`
 	Move     timersMoveCommand     `cmd:"" help:"Change when a timer is due, or all with a prefix."`

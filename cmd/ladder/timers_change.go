@@ -402,7 +402,7 @@ func (c *timersMoveCommand) Run(ctx context.Context, flags *ladderFlags, stdio s
 }
 
 func describePastDeadline(timers int) string {
-	return fmt.Sprintf(`The deadline of %s is before the due time. Consumers send such a message to their failed queue unhandled.
+	return fmt.Sprintf(`The deadline of %s has passed, or is before the due time. Consumers send such a message to their failed queue unhandled.
 To change a deadline, use "ladder timers schedule". Its line replaces the whole timer, so it needs the body and headers again.`, pluralize(timers, "timer"))
 }
 

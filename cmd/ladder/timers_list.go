@@ -24,13 +24,14 @@ import (
 )
 
 type timersListCommand struct {
-	Destination *string  `arg:"" optional:"" help:"The destination. Default: all with --since, --until or --unsendable. Otherwise, list the destinations that have timers or schedules."`
+	Destination *string  `arg:"" optional:"" help:"The destination. Default: all with --since, --until, --unsendable or --export. Otherwise, list the destinations that have timers or schedules."`
 	Prefix      string   `help:"Only timers whose keys begin with this."`
 	Search      *string  `help:"Only timers whose keys contain this text. Letter case does not matter." placeholder:"TEXT"`
 	Since       []string `sep:"none" help:"Only timers that are due at this time or later: \"2026-12-24 09:00\" or 09:00 (today) in this machine's zone, now, or 2h for two hours from now." placeholder:"TIME"`
 	Until       []string `sep:"none" help:"Only timers that are due before this time. A date alone includes that day." placeholder:"TIME"`
 	Unsendable  bool     `help:"Only timers that relays have given up on. Without a destination, those of all destinations."`
 	Most        int      `help:"The most timers to list. With -o json or -o csv, the default is all." default:"100" aliases:"limit"`
+	Export      bool     `help:"Print whole timers, with their bodies and headers, as JSON lines that \"ladder timers schedule\" imports."`
 	timersExchangeFlag
 
 	destination string // as it is stored; empty for all
@@ -44,7 +45,8 @@ Examples:
   ladder timers list --until 24h
   ladder timers list reminders --since 2026-12-24 --until 2026-12-24 -o csv > due.csv
   ladder timers list reminders --prefix trial-ending:
-  ladder timers list --unsendable`
+  ladder timers list --unsendable
+  ladder timers list --export > timers.jsonl`
 }
 
 type listedTimer struct {
@@ -80,6 +82,10 @@ func (c *timersListCommand) Run(ctx context.Context, flags *ladderFlags, parsed 
 	switch err = cmp.Or(err, checkNotBlank("search", c.Search), filterErr); {
 	case err != nil:
 		return err
+	case c.Export && (setsMost(parsed) || flags.wantsCSV()):
+		return fmt.Errorf("%w: --export prints all selected timers as JSON lines: leave out --most and --output csv", errUsage)
+	case c.Export:
+		return exportTimers(ctx, flags, stdio, filter)
 	case c.destination != "" || c.Unsendable || c.hasPeriod():
 	case c.Search != nil:
 		return fmt.Errorf("%w: --search needs a destination: \"ladder timers list\" shows them", errUsage)

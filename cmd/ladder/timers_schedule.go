@@ -6,12 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/rabbitladder/ladder/internal/inside"
+	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/timerlines"
@@ -20,13 +24,15 @@ import (
 )
 
 type timersScheduleCommand struct {
-	Destination string   `arg:"" help:"The destination of the timers."`
+	Destination *string  `arg:"" optional:"" help:"The destination of the timers. Default: the one in each line, as in an export."`
 	File        *string  `arg:"" optional:"" help:"A file in UTF-8 with one JSON object on each line. Default: the standard input."`
 	IfAbsent    bool     `help:"Keep timers that wait or are unsendable, instead of replacing them."`
 	Deadline    timeFlag `help:"The deadline of the lines that have none, such as \"2027-01-02 15:04\" in this machine's zone." placeholder:"TIME"`
 	timersExchangeFlag
 	noteFlag
 	ignoredYesFlag
+
+	destination string // as it is stored; empty if the lines name theirs
 }
 
 // importCounts is the result of an import, as JSON.
@@ -45,6 +51,7 @@ func (timersScheduleCommand) Help() string {
 
 A key is text or a whole number: 7 and "7" are the same key. A body is text, an object or an array. An object or an array is sent
 as you wrote it, with the content type application/json. Text has no content type. Set "content_type" for another one.
+For a binary body, set "body_base64" in place of "body".
 
 "deadline" is a time like "at". From then on, consumers send the message to their failed queue instead of handling it.
 A date alone as a deadline means the start of that day.
@@ -60,45 +67,85 @@ its key is free again. If you then repeat the command, the message is sent a sec
 
 ` + notReplacedHint + `
 
+The lines of "ladder timers list --export" name their "destination", or their "exchange" and "routing_key". They have a "message_id",
+which the message keeps. Such a line can be overdue, and exceed the limits for a body and a delay. It is skipped while its message is
+stored, so remove its "message_id", "attempts", "error" and "unsendable" if it should replace that message.
+
 Examples:
   ladder timers schedule reminders timers.jsonl
-  ladder timers schedule reminders --if-absent < timers.jsonl`
+  ladder timers schedule reminders --if-absent < timers.jsonl
+  ladder timers schedule < export.jsonl`
 }
 
 // maxTimersInputBytes matches the size limit of ScheduleMany.
 const maxTimersInputBytes = 64 << 20
 
-func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) error {
-	if info, err := os.Stat(c.Destination); c.File == nil && err == nil && !info.IsDir() {
-		fmt.Fprintf(stdio.err, "Taking %q as the destination, and reading the standard input. To read that file, run %s.\n",
-			c.Destination, commandline.For("timers schedule DESTINATION", c.Destination))
+// A timersInput has the lines of an import.
+type timersInput struct {
+	fresh        []timer.Timer
+	exported     []timer.DueEntry
+	destinations map[string]bool
+}
+
+// deadline returns the deadline of a timer, by its index among the fresh and then the exported ones.
+func (in timersInput) deadline(i int) time.Time {
+	if i < len(in.fresh) {
+		return in.fresh[i].Deadline
 	}
-	c.Destination = c.stored(c.Destination)
+	return in.exported[i-len(in.fresh)].Deadline
+}
+
+func (in timersInput) describeDestinations() string {
+	all := slices.Collect(maps.Keys(in.destinations))
+	if len(all) == 1 {
+		return timerroute.Describe(all[0])
+	}
+	return pluralize(len(all), "destination")
+}
+
+func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, stdio streams) (err error) {
+	argument := optional.OrZero(c.Destination)
+	if info, err := os.Stat(argument); c.File == nil && err == nil && !info.IsDir() {
+		fmt.Fprintf(stdio.err, "Taking %q as the destination, and reading the standard input. To read that file, run %s, or for an export %s.\n",
+			argument, commandline.For("timers schedule DESTINATION", argument), commandline.For("timers schedule <", argument))
+	}
+	if c.destination, err = c.storedOrAll(c.Destination); err != nil {
+		return err
+	}
 	if _, err := flags.databaseConfig(); err != nil {
 		return err
 	}
 	if err := checkDeadline(c.Deadline); err != nil {
 		return err
 	}
-	all, err := interruptibly(ctx.Done(), func() ([]timer.Timer, error) { return c.read(ctx, stdio.in, flags.invocation.unknownZone) })
+	input, err := interruptibly(ctx.Done(), func() (timersInput, error) { return c.read(ctx, stdio.in, flags.invocation.unknownZone) })
 	if err != nil {
 		return fmt.Errorf("%w: nothing was stored: %w", errUsage, err)
 	}
 	var results []timer.Scheduled
-	var before []timer.Entry
+	var isNewDestination bool
 	err = flags.changeTimers(ctx, func(ctx context.Context, timers *timer.Timers, db timer.DB) (err error) {
-		if before, err = timers.List(ctx, db, c.Destination, timer.ListOptions{Limit: 1}); err != nil {
+		if c.destination != "" {
+			before, err := timers.List(ctx, db, c.destination, timer.ListOptions{Limit: 1})
+			if err != nil {
+				return err
+			}
+			isNewDestination = len(before) == 0
+		}
+		if results, err = timers.ScheduleMany(ctx, db, input.fresh); err != nil {
 			return err
 		}
-		results, err = timers.ScheduleMany(ctx, db, all)
+		imported, err := inside.Of(timers).Import(ctx, timers, db, input.exported, c.IfAbsent)
+		results = append(results, imported...)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	if len(before) == 0 {
+	if isNewDestination {
 		defer c.warnOfNewDestination(ctx, flags, stdio)
 	}
+	now := time.Now()
 	var replaced, kept, pastDeadline int
 	for i, r := range results {
 		if r.Kept {
@@ -108,18 +155,19 @@ func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, std
 		if r.Replaced {
 			replaced++
 		}
-		if overview.MissesDeadline(r.Due, all[i].Deadline) {
+		deadline := input.deadline(i)
+		if overview.MissesDeadline(r.Due, deadline) || overview.MissesDeadline(now, deadline) {
 			pastDeadline++
 		}
 	}
-	stored := "timers for " + timerroute.Describe(c.Destination)
+	stored := "timers for " + input.describeDestinations()
 	if replaced > 0 {
 		stored += ", replacing " + pluralize(replaced, "existing timer")
 	}
 	scheduled := len(results) - kept
 	action := timersAction{kind: "schedule timers", filter: stored, note: c.Note, count: scheduled}
 	defer flags.recordTimersAction(ctx, action)
-	text := fmt.Sprintf("Scheduled %s for %s.", pluralize(scheduled, "timer"), timerroute.Describe(c.Destination))
+	text := fmt.Sprintf("Scheduled %s for %s.", pluralize(scheduled, "timer"), input.describeDestinations())
 	if replaced > 0 {
 		text += fmt.Sprintf(" Replaced %s.", pluralize(replaced, "existing timer"))
 	}
@@ -141,10 +189,10 @@ func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, std
 // timers are already stored.
 func (c *timersScheduleCommand) warnOfNewDestination(ctx context.Context, flags *ladderFlags, stdio streams) {
 	_ = flags.withTimers(ctx, func(ctx context.Context, timers *timer.Timers, db *pgx.Conn) error {
-		found, err := timers.Schedules(ctx, db, c.Destination, timer.ListOptions{Limit: 1})
+		found, err := timers.Schedules(ctx, db, c.destination, timer.ListOptions{Limit: 1})
 		if err == nil && len(found) == 0 {
 			fmt.Fprintf(stdio.err, "There were no other timers or schedules for %s. Check its spelling: %s shows the destinations.\n",
-				timerroute.Describe(c.Destination), commandline.For("timers list"))
+				timerroute.Describe(c.destination), commandline.For("timers list"))
 		}
 		return err
 	})
@@ -152,35 +200,35 @@ func (c *timersScheduleCommand) warnOfNewDestination(ctx context.Context, flags 
 
 // read parses the timers in the file or the standard input. It fails if any timer is invalid.
 // unknownZone describes an invalid TZ, or is empty.
-func (c *timersScheduleCommand) read(ctx context.Context, in io.Reader, unknownZone string) ([]timer.Timer, error) {
+func (c *timersScheduleCommand) read(ctx context.Context, in io.Reader, unknownZone string) (all timersInput, err error) {
 	checker, err := timer.New(timer.Config{})
 	if err != nil {
-		return nil, err
+		return all, err
 	}
-	if err := checkTimer(ctx, checker, timer.Timer{Destination: c.Destination}); err != nil {
-		return nil, err
+	if err := checkTimer(ctx, checker, timer.Timer{Destination: c.destination}); c.destination != "" && err != nil {
+		return all, err
 	}
 	if c.File != nil && *c.File != "-" {
 		file, err := os.Open(*c.File)
 		if err != nil {
-			return nil, err
+			return all, err
 		}
 		defer func() { _ = file.Close() }()
 		in = file
 	}
 	input, err := readAll(in, maxTimersInputBytes)
 	if errors.As(err, new(tooLargeError)) {
-		return nil, fmt.Errorf("the input %w: split it", err)
+		return all, fmt.Errorf("the input %w: split it", err)
 	}
 	if err != nil {
-		return nil, err
+		return all, err
 	}
 	if input, err = decodeText(input); err != nil {
-		return nil, err
+		return all, err
 	}
-	var all []timer.Timer
-	err = timerlines.Read(input, time.Now(), c.IfAbsent, func(line timerlines.Timer) error {
-		if len(all) == timer.MaxBatch {
+	all.destinations = map[string]bool{}
+	err = timerlines.Read(input, c.destination, time.Now(), c.IfAbsent, func(line timerlines.Timer) error {
+		if len(all.fresh)+len(all.exported) == timer.MaxBatch {
 			return fmt.Errorf("the input must have at most %d timers: split it", timer.MaxBatch)
 		}
 		if unknownZone != "" && line.At.Location() == time.Local {
@@ -189,19 +237,29 @@ func (c *timersScheduleCommand) read(ctx context.Context, in io.Reader, unknownZ
 		if unknownZone != "" && line.Deadline.Location() == time.Local {
 			return localTimeError(unknownZone, `"deadline"`)
 		}
+		if line.Destination == "" {
+			return errors.New("the timer needs a destination: pass one as the first argument")
+		}
+		all.destinations[line.Destination] = true
+		line.Deadline = cmp.Or(line.Deadline, time.Time(c.Deadline))
+		if line.IsExported() {
+			entry := entryOf(line)
+			all.exported = append(all.exported, entry)
+			return withoutPrefix(inside.Of(checker).CheckImported(checker, entry))
+		}
 		t := timer.Timer{
-			Destination: c.Destination,
+			Destination: line.Destination,
 			Key:         line.Key,
 			Delay:       line.Delay,
 			At:          line.At,
-			Deadline:    cmp.Or(line.Deadline, time.Time(c.Deadline)),
+			Deadline:    line.Deadline,
 			ContentType: line.ContentType,
 			Headers:     line.Headers,
 			Body:        line.Body,
 		}
 		err := checkTimer(ctx, checker, t)
 		t.IfAbsent = c.IfAbsent
-		all = append(all, t)
+		all.fresh = append(all.fresh, t)
 		return err
 	})
 	return all, err
@@ -210,10 +268,15 @@ func (c *timersScheduleCommand) read(ctx context.Context, in io.Reader, unknownZ
 // checkTimer validates a timer by scheduling it in a noopDB. ScheduleMany validates timers too, but
 // its error cannot name the line of the input.
 func checkTimer(ctx context.Context, checker *timer.Timers, t timer.Timer) error {
-	if _, err := checker.Schedule(ctx, noopDB{}, t); err != nil {
-		return errors.New(strings.TrimPrefix(err.Error(), "ladder: "))
+	_, err := checker.Schedule(ctx, noopDB{}, t)
+	return withoutPrefix(err)
+}
+
+func withoutPrefix(err error) error {
+	if err == nil {
+		return nil
 	}
-	return nil
+	return errors.New(strings.TrimPrefix(err.Error(), "ladder: "))
 }
 
 // noopDB is a database that stores nothing.

@@ -1,5 +1,5 @@
-// Package timerlines reads timers from JSON Lines, for cmd/ladder and ladderui. It does not import
-// package timer, which would make the root module depend on pgx.
+// Package timerlines reads and writes timers as JSON Lines, for cmd/ladder and ladderui. It does not
+// import package timer, which would make the root module depend on pgx.
 package timerlines
 
 import (
@@ -14,14 +14,17 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/content"
+	"github.com/rabbitladder/ladder/internal/timerroute"
 )
 
 // Example is a valid line.
 const Example = `{"key": "trial-ending:42", "delay": "3d", "body": "hello"}`
 
-// A Timer is a parsed line of the input. All fields except Line mean the same as in timer.Timer.
+// A Timer is a parsed line of the input. The fields from Destination to Body mean the same as in
+// timer.Timer.
 type Timer struct {
-	Line        int // counted from 1
+	Line        int    // counted from 1
+	Destination string // empty if the line names none
 	Key         string
 	Delay       time.Duration
 	At          time.Time
@@ -29,32 +32,40 @@ type Timer struct {
 	ContentType string
 	Headers     map[string]string
 	Body        []byte
+	Origin
 }
 
 // Read calls fn for each timer in the input. Read stops at the first error, and adds the line
-// number to the error. A time in the past is an error. A time without a UTC offset is interpreted
-// in now.Location().
+// number to the error. A time in the past is an error, unless the timer is exported. A time without
+// a UTC offset is interpreted in now.Location(). If destination is not empty, all timers are for it.
 //
 // As in timer.ScheduleMany, a key can occur again only after a timer without a delay, and only if
-// the timers are not stored with IfAbsent.
-func Read(input []byte, now time.Time, ifAbsent bool, fn func(Timer) error) error {
-	lineOf := map[string]int{} // 0 if the key can occur again
+// the timers are not stored with IfAbsent. A timer that a relay had claimed occupies no key.
+func Read(input []byte, destination string, now time.Time, ifAbsent bool, fn func(Timer) error) error {
+	lineOfKey := map[[2]string]int{} // by destination and key
+	lineOfID := map[string]int{}
 	err := eachLine(input, func(number int, line []byte) error {
 		t, err := parseTimer(line, now)
+		t.Line = number
+		t.Destination = cmp.Or(t.Destination, destination)
+		name := [2]string{t.Destination, t.Key}
 		switch {
 		case err != nil:
 			return err
-		case lineOf[t.Key] > 0:
-			return fmt.Errorf("the key %q is also on line %d: each timer needs another key", t.Key, lineOf[t.Key])
+		case destination != "" && t.Destination != destination:
+			return fmt.Errorf("the timer is for %.300s, and not for %.300s", timerroute.Describe(t.Destination), timerroute.Describe(destination))
+		case t.IsExported() && lineOfID[t.MessageID] > 0:
+			return fmt.Errorf("the message_id %s is also on line %d: leave it out for a new timer", t.MessageID, lineOfID[t.MessageID])
+		case t.wasClaimed():
+		case lineOfKey[name] > 0:
+			return fmt.Errorf("the key %q is also on line %d: each timer needs another key", t.Key, lineOfKey[name])
+		case t.Delay != 0, !t.At.IsZero(), ifAbsent:
+			lineOfKey[name] = number
 		}
-		t.Line = number
-		lineOf[t.Key] = number
-		if isUndelayed := t.Delay == 0 && t.At.IsZero(); isUndelayed && !ifAbsent {
-			lineOf[t.Key] = 0
-		}
+		lineOfID[t.MessageID] = number
 		return fn(t)
 	})
-	if err == nil && len(lineOf) == 0 { // empty input can mean that an earlier command in a shell pipeline failed
+	if err == nil && len(lineOfID) == 0 { // empty input can mean that an earlier command in a shell pipeline failed
 		return errors.New("the input has no timers: write lines such as " + Example)
 	}
 	return err
@@ -85,15 +96,26 @@ func eachLine(input []byte, fn func(number int, line []byte) error) error {
 }
 
 func parseTimer(line []byte, now time.Time) (t Timer, err error) {
-	var at, delay, deadline, body, bodyType string
-	texts := map[string]*string{"key": &t.Key, "at": &at, "delay": &delay, "deadline": &deadline, "body": &body, "content_type": &t.ContentType}
+	var at, delay, deadline, body, encodedBody, bodyType, exchange, routingKey string
+	texts := map[string]*string{
+		"key": &t.Key, "at": &at, "delay": &delay, "deadline": &deadline,
+		"body": &body, "body_base64": &encodedBody, "content_type": &t.ContentType,
+		"destination": &t.Destination, "exchange": &exchange, "routing_key": &routingKey,
+		"message_id": &t.MessageID, "error": &t.Error,
+	}
 	err = eachField(line, func(name string, value json.RawMessage) (err error) {
+		isKnown := texts[name] != nil || name == "headers" || name == "attempts" || name == "unsendable"
 		switch {
-		case name != "headers" && texts[name] == nil:
-			return fmt.Errorf("unknown field %.100q: the fields are key, at, delay, deadline, body, content_type and headers", name)
+		case !isKnown:
+			return fmt.Errorf("unknown field %.100q: the fields are key, at, delay, deadline, body, body_base64, content_type, headers "+
+				"and those of an export", name)
 		case string(value) == "null":
 		case name == "headers":
 			t.Headers, err = parseHeaders(value)
+		case name == "attempts":
+			t.Attempts, err = parseAttempts(value)
+		case name == "unsendable":
+			t.Unsendable, err = parseUnsendable(value)
 		case name == "key" && value[0] != '"':
 			t.Key, err = parseNumberKey(value)
 		case name == "body" && (value[0] == '{' || value[0] == '['):
@@ -106,11 +128,14 @@ func parseTimer(line []byte, now time.Time) (t Timer, err error) {
 		}
 		return err
 	})
-	switch {
+	isKeyBlank := strings.TrimSpace(t.Key) == ""
+	switch err := cmp.Or(err, t.check()); {
 	case err != nil:
 		return t, err
-	case strings.TrimSpace(t.Key) == "":
+	case t.Key == "", isKeyBlank && !t.IsExported():
 		return t, errors.New(`"key" is missing or empty: each timer needs one`)
+	case t.IsExported() && at == "":
+		return t, errors.New(`a timer with a "message_id" needs "at"`)
 	case (at == "") == (delay == ""):
 		return t, errors.New(`a timer needs either "at" or "delay": use "delay": "0s" to send it now`)
 	case at != "":
@@ -122,16 +147,23 @@ func parseTimer(line []byte, now time.Time) (t Timer, err error) {
 			return t, fmt.Errorf("delay %w", err)
 		}
 	}
-	timeHasPassed := at != "" && t.At.Before(now)
+	earliest := now
+	if t.IsExported() {
+		earliest = time.Unix(0, 0).In(now.Location()) // after the zero time, which would mean none
+	}
+	timeHasPassed := at != "" && t.At.Before(earliest)
 	if t.Delay < 0 || timeHasPassed {
 		return t, fmt.Errorf(`%.100q is in the past: use "delay": "0s" to send the message now`, cmp.Or(at, delay))
 	}
-	if t.Deadline, err = parseDeadline(deadline, now); err != nil {
+	if t.Deadline, err = parseDeadline(deadline, earliest); err != nil {
 		return t, fmt.Errorf("deadline %w", err)
 	}
-	t.Body = []byte(body)
+	if t.Destination, err = joinDestination(t.Destination, exchange, routingKey); err != nil {
+		return t, err
+	}
 	t.ContentType = cmp.Or(t.ContentType, bodyType)
-	return t, nil
+	t.Body, err = decodeBody(body, encodedBody)
+	return t, err
 }
 
 var wholeNumber = regexp.MustCompile(`^-?\d+$`)
@@ -155,12 +187,12 @@ func parseTime(text string, zone *time.Location) (time.Time, error) {
 }
 
 // parseDeadline returns the zero time for an empty text.
-func parseDeadline(text string, now time.Time) (time.Time, error) {
+func parseDeadline(text string, earliest time.Time) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
-	deadline, err := parseTime(text, now.Location())
-	if err == nil && deadline.Before(now) {
+	deadline, err := parseTime(text, earliest.Location())
+	if err == nil && deadline.Before(earliest) {
 		err = fmt.Errorf("%.100q is in the past: consumers would not handle the message", text)
 	}
 	return deadline, err
@@ -199,7 +231,7 @@ func parseText(name string, value json.RawMessage) (text string, err error) {
 // eachField calls fn for each field of a JSON object. Unlike json.Unmarshal, it rejects duplicates.
 func eachField(object []byte, fn func(name string, value json.RawMessage) error) error {
 	if object[0] != '{' {
-		return fmt.Errorf("%.40q: each line must be a JSON object such as %s", object, Example)
+		return fmt.Errorf("%.40q: each line must be a JSON object such as %s, or come from `ladder timers list --export`", object, Example)
 	}
 	if err := json.Unmarshal(object, new(json.RawMessage)); err != nil {
 		return fmt.Errorf("%w: each line must be one complete JSON object", err)

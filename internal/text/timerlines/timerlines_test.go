@@ -41,7 +41,7 @@ func TestLongLineIsRefused(t *testing.T) {
 }
 
 func readOne(line string) (one Timer, err error) {
-	err = Read([]byte(line), time.Now(), false, func(t Timer) error {
+	err = Read([]byte(line), "d", time.Now(), false, func(t Timer) error {
 		one = t
 		return nil
 	})
@@ -102,7 +102,7 @@ func TestOnlyTheKeyOfAnUndelayedMessageCanBeRepeated(t *testing.T) {
 	t.Parallel()
 	const undelayed, delayed = `{"key": 1, "delay": "0s"}` + "\n", `{"key": 1, "delay": "1h"}` + "\n"
 	read := func(input string, ifAbsent bool) error {
-		return Read([]byte(input), time.Now(), ifAbsent, func(Timer) error { return nil })
+		return Read([]byte(input), "d", time.Now(), ifAbsent, func(Timer) error { return nil })
 	}
 	require.NoError(t, read(undelayed+undelayed+delayed, false))
 	require.ErrorContains(t, read(undelayed+delayed+undelayed, false), `line 3: the key "1" is also on line 2`)
@@ -127,7 +127,7 @@ func FuzzRead(f *testing.F) {
 	now := time.Date(2026, 12, 24, 9, 0, 0, 0, time.FixedZone("", 3600))
 	f.Fuzz(func(t *testing.T, input string) {
 		read := func(input string) (all []Timer, err error) {
-			err = Read([]byte(input), now, false, func(line Timer) error {
+			err = Read([]byte(input), "d", now, false, func(line Timer) error {
 				all = append(all, line)
 				return nil
 			})
@@ -143,13 +143,19 @@ func FuzzRead(f *testing.F) {
 		require.NotEmpty(t, all)
 		keys := map[string]bool{"": true}
 		for _, line := range all {
+			if line.IsExported() {
+				continue
+			}
 			require.False(t, keys[line.Key], "the key is empty, or a waiting timer has it")
 			keys[line.Key] = line.Delay > 0 || !line.At.IsZero()
 			require.True(t, line.Deadline.IsZero() || !line.Deadline.Before(now), line)
 			require.True(t, line.At.IsZero() && line.Delay >= 0 || line.Delay == 0 && !line.At.Before(now), line)
-			require.True(t, utf8.ValidString(line.Key) && utf8.Valid(line.Body), line)
-			var standard struct{ Key, Body json.RawMessage }
-			if json.Unmarshal([]byte(input), &standard) == nil { // the input is one line in UTF-8
+			require.True(t, utf8.ValidString(line.Key), line)
+			var standard struct {
+				Key, Body json.RawMessage
+				Encoded   string `json:"body_base64"`
+			}
+			if json.Unmarshal([]byte(input), &standard) == nil && standard.Encoded == "" { // the input is one line in UTF-8
 				require.Equal(t, [2]string{textOf(standard.Key), textOf(standard.Body)}, [2]string{line.Key, string(line.Body)})
 			}
 		}
