@@ -87,7 +87,7 @@ type timersInput struct {
 	destinations map[string]bool
 }
 
-// deadline returns the deadline of a timer, by its index among the fresh and then the exported ones.
+// deadline returns the deadline of a timer, by its index. The fresh timers are counted first.
 func (in timersInput) deadline(i int) time.Time {
 	if i < len(in.fresh) {
 		return in.fresh[i].Deadline

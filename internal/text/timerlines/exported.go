@@ -85,7 +85,7 @@ func Write(out io.Writer, t Timer) error {
 	return encoder.Encode(line)
 }
 
-// joinDestination returns the destination that three fields of a line name, or "" if they are empty.
+// joinDestination returns the destination that three fields of a line name, if any.
 func joinDestination(destination, exchange, routingKey string) (string, error) {
 	switch {
 	case exchange == "" && routingKey != "":

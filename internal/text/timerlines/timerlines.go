@@ -1,5 +1,5 @@
-// Package timerlines reads and writes timers as JSON Lines, for cmd/ladder and ladderui. It does not
-// import package timer, which would make the root module depend on pgx.
+// Package timerlines reads and writes timers as JSON Lines, for cmd/ladder and ladderui. It does
+// not import package timer, which would make the root module depend on pgx.
 package timerlines
 
 import (
@@ -37,7 +37,7 @@ type Timer struct {
 
 // Read calls fn for each timer in the input. Read stops at the first error, and adds the line
 // number to the error. A time in the past is an error, unless the timer is exported. A time without
-// a UTC offset is interpreted in now.Location(). If destination is not empty, all timers are for it.
+// a UTC offset is interpreted in now.Location(). If destination is set, all timers are for it.
 //
 // As in timer.ScheduleMany, a key can occur again only after a timer without a delay, and only if
 // the timers are not stored with IfAbsent. A timer that a relay had claimed occupies no key.
