@@ -71,9 +71,6 @@ func Read(input []byte, destination string, now time.Time, ifAbsent bool, fn fun
 	return err
 }
 
-// maxLineBytes is enough for the largest timer, even if JSON escapes each of its characters.
-const maxLineBytes = 4 << 20
-
 // eachLine calls fn with each non-blank line, which must be UTF-8. It returns the first error, with
 // its line number.
 func eachLine(input []byte, fn func(number int, line []byte) error) error {
@@ -82,8 +79,6 @@ func eachLine(input []byte, fn func(number int, line []byte) error) error {
 		number++
 		line = bytes.Trim(line, "\ufeff \t\r\n") // concatenated files have byte order marks on later lines, too
 		switch {
-		case len(line) > maxLineBytes:
-			return fmt.Errorf("line %d: must have at most %d MiB: write one timer on each line", number, maxLineBytes>>20)
 		case !content.IsText(line):
 			return fmt.Errorf("line %d: %w", number, content.ErrEncoding)
 		case len(line) > 0:

@@ -34,10 +34,19 @@ func TestLinesMustBeUTF8(t *testing.T) {
 	}
 }
 
-func TestLongLineIsRefused(t *testing.T) {
+// A program can raise MaxMessageBytes, and its timers must survive an export.
+func TestALargeTimerIsRead(t *testing.T) {
 	t.Parallel()
-	_, err := readOne(strings.Repeat("x", maxLineBytes+1))
-	require.ErrorContains(t, err, "line 1: must have at most 4 MiB")
+	large := Timer{Destination: "d", Key: "k", At: time.Now(), Body: make([]byte, 4<<20), MessageID: "0190f3a2-7b1c-7d3e-8f40-123456789abc"}
+	var line strings.Builder
+	require.NoError(t, Write(&line, large))
+	read, err := readOne(line.String())
+	require.NoError(t, err)
+	assert.Len(t, read.Body, len(large.Body))
+
+	_, err = readOne("[" + line.String())
+	require.Error(t, err)
+	assert.Less(t, len(err.Error()), 500, "the error does not repeat the line")
 }
 
 func readOne(line string) (one Timer, err error) {
