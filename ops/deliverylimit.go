@@ -8,7 +8,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/table"
-	"github.com/rabbitladder/ladder/internal/version"
+	"github.com/rabbitladder/ladder/ops/internal/policy"
 	"github.com/rabbitladder/ladder/ops/internal/snapshot"
 )
 
@@ -26,11 +26,7 @@ import (
 // adds this error to Result.Errors, because a message leaves its level early past the limit.
 var ErrDeliveryLimit = errors.New("ladder: the queue can delete messages that are read and put back")
 
-const (
-	deliveryLimitKey = "delivery-limit"
-	// defaultDeliveryLimit applies from RabbitMQ 4.0 on.
-	defaultDeliveryLimit = 20
-)
+const deliveryLimitArgument = "x-" + snapshot.DeliveryLimitKey
 
 // A deliveryLimit is a limit that requeued messages can reach.
 type deliveryLimit struct {
@@ -44,53 +40,44 @@ func (l *deliveryLimit) err() error {
 	return fmt.Errorf("%w: %s has a delivery limit of %d from %s: %s", ErrDeliveryLimit, l.queue, l.value, l.source, l.remedy)
 }
 
-// isReachable reports whether reads can use up a delivery limit. A negative number means no limit.
-func isReachable(limit int64) bool {
-	const harmless = 100_000
-	return 0 <= limit && limit < harmless
-}
-
-// deliveryLimitOf returns the limit of a quorum queue, or nil.
+// deliveryLimitOf returns the limit of a queue, or nil if reads cannot reach it.
 func deliveryLimitOf(s *snapshot.Snapshot, q management.Queue) *deliveryLimit {
-	if value, isSet := snapshot.Integer(q.Arguments["x-"+deliveryLimitKey]); isSet && isReachable(value) {
-		return &deliveryLimit{
-			queue:  q.Name,
-			value:  value,
-			source: "its argument x-" + deliveryLimitKey,
-			remedy: fmt.Sprint("no policy can raise that, so shovel the messages into a queue with a limit of ", declare.NoDeliveryLimit),
+	value, isReachable := s.DeliveryLimit(q)
+	if !isReachable {
+		return nil
+	}
+	limit := &deliveryLimit{queue: q.Name, value: value}
+	if argument, isSet := snapshot.Integer(q.Arguments[deliveryLimitArgument]); isSet && snapshot.ReadsCanReach(argument) {
+		limit.value = argument
+		limit.source = "its argument " + deliveryLimitArgument
+		limit.remedy = fmt.Sprint("no policy can raise that, so shovel the messages into a queue with a limit of ", declare.NoDeliveryLimit)
+		return limit
+	}
+	var sources []string
+	var policies []*policy.Policy
+	for _, p := range s.PolicyValues(q, snapshot.DeliveryLimitKey) {
+		if value, _ := snapshot.Integer(p.Value); snapshot.ReadsCanReach(value) {
+			sources = append(sources, p.Source)
+			policies = append(policies, p.Policy)
 		}
 	}
-	value, isSet := snapshot.Integer(s.Setting(q, deliveryLimitKey))
-	switch {
-	case isSet && isReachable(value):
-		var sources []string
-		var policies []snapshot.PolicyValue
-		for _, p := range s.PolicyValues(q, deliveryLimitKey) {
-			if limit, _ := snapshot.Integer(p.Value); isReachable(limit) {
-				sources = append(sources, p.Source)
-				policies = append(policies, p)
-			}
-		}
-		return &deliveryLimit{queue: q.Name, value: value, source: strings.Join(sources, " and "), remedy: liftLimit(s, q, policies...)}
-	case !isSet && hasDefaultDeliveryLimit(s.Broker.Version):
-		current := snapshot.PolicyValue{Policy: s.QueuePolicy(q)}
-		return &deliveryLimit{queue: q.Name, value: defaultDeliveryLimit, source: "RabbitMQ's default", remedy: liftLimit(s, q, current)}
+	if len(policies) == 0 {
+		sources = []string{"RabbitMQ's default"}
+		policies = []*policy.Policy{s.QueuePolicy(q)}
 	}
-	return nil
+	limit.source = strings.Join(sources, " and ")
+	limit.remedy = liftLimit(s, q, policies)
+	return limit
 }
 
-func hasDefaultDeliveryLimit(brokerVersion string) bool {
-	return !version.Before(brokerVersion, 4, 0, 0)
-}
-
-// liftLimit returns the advice to override the given policies of a queue.
-func liftLimit(s *snapshot.Snapshot, q management.Queue, policies ...snapshot.PolicyValue) string {
+// liftLimit returns the advice to override the given policies of a queue. Nil stands for no policy.
+func liftLimit(s *snapshot.Snapshot, q management.Queue, policies []*policy.Policy) string {
 	if !s.Policies.Known() {
-		return fmt.Sprintf("set %s to %d in the queue's policies", deliveryLimitKey, declare.NoDeliveryLimit)
+		return fmt.Sprintf("set %s to %d in the queue's policies", snapshot.DeliveryLimitKey, declare.NoDeliveryLimit)
 	}
 	var commands []string
 	for _, p := range policies {
-		commands = append(commands, "`"+s.OverrideCommand(q, p.Policy, deliveryLimitKey, declare.NoDeliveryLimit)+"`")
+		commands = append(commands, "`"+s.OverrideCommand(q, p, snapshot.DeliveryLimitKey, declare.NoDeliveryLimit)+"`")
 	}
 	return "lift it with " + strings.Join(commands, " and ")
 }
@@ -100,8 +87,8 @@ func showsDeliveryLimit(queue declare.QueueInfo, brokerVersion string) bool {
 	if queue.Arguments == nil || queue.Classic {
 		return false
 	}
-	if limit, isSet := table.Integer(queue.Arguments["x-"+deliveryLimitKey]); isSet {
-		return isReachable(limit)
+	if limit, isSet := table.Integer(queue.Arguments[deliveryLimitArgument]); isSet {
+		return snapshot.ReadsCanReach(limit)
 	}
-	return hasDefaultDeliveryLimit(brokerVersion)
+	return snapshot.HasDefaultDeliveryLimit(brokerVersion)
 }

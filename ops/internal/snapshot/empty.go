@@ -8,9 +8,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/internal/session"
-	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
@@ -30,7 +28,7 @@ func FindEmpty(ctx context.Context, client *broker.Client, sess *session.Session
 	for name, state := range newCounter(ctx, client, sess, s, candidates).answers {
 		switch {
 		case state.Messages+state.Consumers > 0:
-		case s.countsRequeues(s.Queue[name]): // a message could arrive just before the read
+		case s.UnsafeToRead(s.Queue[name]): // a message could arrive just before the read
 			empty[name] = true
 		default:
 			toConfirm = append(toConfirm, name)
@@ -45,12 +43,6 @@ func FindEmpty(ctx context.Context, client *broker.Client, sess *session.Session
 		}
 	}
 	return empty
-}
-
-// countsRequeues reports whether a nack counts towards a delivery limit of a quorum queue.
-func (s *Snapshot) countsRequeues(q management.Queue) bool {
-	mayHaveLimit := s.Setting(q, "delivery-limit") != nil || !version.Before(s.Broker.Version, 4, 0, 0)
-	return mayHaveLimit && s.limitsDeliveries(q) && !version.AtLeast(s.Broker.Version, 4, 3, 0)
 }
 
 const (

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/rabbitladder/ladder"
-	"github.com/rabbitladder/ladder/internal/declare"
 	"github.com/rabbitladder/ladder/internal/management"
 	"github.com/rabbitladder/ladder/ops/internal/broker"
 	"github.com/rabbitladder/ladder/ops/internal/policy"
@@ -183,21 +182,8 @@ func (s *Snapshot) TTL(q management.Queue) (time.Duration, bool) {
 
 // UnsafeToRead reports whether a queue can drop or delay messages that are read and requeued.
 func (s *Snapshot) UnsafeToRead(q management.Queue) bool {
-	return s.limitsDeliveries(q) || s.DelaysRequeues(q)
-}
-
-// limitsDeliveries reports whether a queue may drop messages that were requeued too often. A quorum
-// queue without a delivery-limit counts too, because RabbitMQ 4 has a default limit of 20.
-func (s *Snapshot) limitsDeliveries(q management.Queue) bool {
-	limit := s.Setting(q, "delivery-limit")
-	return q.Type == string(ladder.Quorum) && (limit == nil || IsEffectiveDeliveryLimit(limit))
-}
-
-// IsEffectiveDeliveryLimit reports whether a delivery-limit can be reached. A negative number means
-// no limit.
-func IsEffectiveDeliveryLimit(deliveryLimit any) bool {
-	limit, ok := Integer(deliveryLimit)
-	return ok && 0 <= limit && limit < declare.NoDeliveryLimit
+	_, isLimited := s.DeliveryLimit(q)
+	return isLimited || s.DelaysRequeues(q)
 }
 
 // Integer converts a number from JSON.
