@@ -82,7 +82,7 @@ const (
 	// option without an effect gives only a line of Report.Notes that begins with this code.
 	PolicyDeadLetter Code = "policy-dead-letter"
 	// PolicyDeliveryLimit is a policy that limits how often a message can be read and put back. A
-	// message that exceeds the limit leaves its level early, or is dropped from the parking queue.
+	// message that exceeds the limit leaves its level early. For other queues, see [ErrDeliveryLimit].
 	PolicyDeliveryLimit Code = "policy-delivery-limit"
 	// PolicyDelayedRetry is a policy that hides messages that are read and put back; see
 	// [ErrDelayedRetry].

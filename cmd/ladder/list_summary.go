@@ -71,7 +71,7 @@ func (s listSummary) readAgain(ctx context.Context, queue string) ([]overview.Gr
 	case s.flags.ManagementURL == "" && !isKnownClassic:
 		return nil, errors.New("reading them needs --management-url, which can rule out a delivery limit")
 	}
-	// End the scan with Until, because a cut connection can count towards a delivery limit.
+	// End the scan with Until, so that it puts the messages back itself.
 	end := time.Now().Add(s.flags.shortTimeout())
 	isOver := func() bool { return time.Now().After(end) }
 	o := inside.Of(s.operator).Cautious(s.operator)
