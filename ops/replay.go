@@ -32,6 +32,7 @@ import (
 // publishers. The replay then waits for the consumers, and gives up after 30 seconds without
 // progress. The other half is used only if there is no consumer and all remaining messages fit.
 // Messages that RabbitMQ itself delays in the queue count too, but only its statistics show them.
+// So a queue with RabbitMQ's delayed retry gets at most half of its limit in 15 seconds.
 //
 // If the queue has a message TTL, a replay sends only a few messages at a time, and gives up if
 // consumers take none within half of the TTL. Those few can expire. If such a queue has neither a

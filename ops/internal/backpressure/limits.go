@@ -59,6 +59,12 @@ func limitsOf(kind, brokerVersion string, setting func(key string) (int64, bool)
 
 func (l limits) exist() bool { return l.messages != unlimited || l.bytes != unlimited || l.hasTTL }
 
+// hidesRequeues reports whether requeued messages use up a length limit, although AMQP omits them.
+func (l limits) hidesRequeues() bool {
+	hasLengthLimit := l.messages != unlimited || l.bytes != unlimited
+	return l.delaysRequeues && hasLengthLimit
+}
+
 func (l limits) String() string {
 	var parts []string
 	if l.messages != unlimited {

@@ -61,6 +61,7 @@ type queue struct {
 
 	used, allowed    amount // how full the queue is, and how far the replay may fill it
 	ready, consumers int
+	consumerSeenAt   time.Time // when consumers was last positive; can be zero
 	maxReady         int       // the highest value of ready so far
 	slowConsumers    bool      // the replay no longer waits for consumers, and checks that the queue grows
 	unreachedLength  int       // a length that the queue failed to reach, perhaps because of a limit; can be 0
@@ -80,6 +81,10 @@ func (q *queue) measure(ctx context.Context, loads []Load, numLater int) error {
 		// The limits that are known still apply.
 		q.refreshedAt = time.Time{}
 		q.reported = nil
+		if q.limits.hidesRequeues() {
+			q.fullErr = q.newFullError("a delayed retry, whose messages only the management API counts: replay the rest when the API answers")
+			return nil
+		}
 	}
 	if !q.limits.exist() && !q.infersLimits() {
 		return nil
@@ -125,6 +130,9 @@ func (q *queue) count(ctx context.Context) error {
 		q.stalledSince = time.Time{}
 	}
 	q.consumers = state.Consumers
+	if q.consumers > 0 {
+		q.consumerSeenAt = time.Now()
+	}
 	q.maxReady = max(q.maxReady, state.Messages)
 	return nil
 }
@@ -149,7 +157,8 @@ func (q *queue) estimateUsed() {
 	switch {
 	case q.limiter.DryRun:
 		inTransit = q.sinceEmpty
-	case q.limits.delaysRequeues && q.consumers > 0: // requeued messages show only in later statistics
+	case q.limits.hidesRequeues() && time.Since(q.consumerSeenAt) < broker.MaxStatisticsAge:
+		// A consumer may have requeued them, which only later statistics show.
 		inTransit = q.sentWithin(broker.MaxStatisticsAge)
 	case q.limiter.Indirect:
 		inTransit = q.sentWithin(entryTransitTime)

@@ -1,11 +1,16 @@
 package backpressure
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rabbitladder/ladder/internal/management"
+	"github.com/rabbitladder/ladder/ops/internal/broker"
 )
 
 func TestAMatchingCountProvesNoSize(t *testing.T) {
@@ -49,9 +54,27 @@ func TestDelayedMessagesUseUpTheLimits(t *testing.T) {
 func TestRecentMessagesMayBeDelayedRetries(t *testing.T) {
 	t.Parallel()
 	for _, delaysRequeues := range []bool{false, true} {
-		q := &queue{limiter: &Limiter{}, limits: limits{amount: amount{100, unlimited}, delaysRequeues: delaysRequeues}, consumers: 1}
+		q := &queue{limiter: &Limiter{}, limits: limits{amount: amount{100, unlimited}, delaysRequeues: delaysRequeues}}
+		q.consumerSeenAt = time.Now() // it has left since
 		q.recent = []sentBatch{{amount{7, 70}, time.Now().Add(-time.Hour)}, {amount{50, 500}, time.Now()}}
 		q.estimateUsed()
 		assert.Equal(t, delaysRequeues, q.used.messages == 50, q.used)
 	}
+}
+
+func TestDelayedRetriesAreNotGuessedWhileTheAPIIsDown(t *testing.T) {
+	t.Parallel()
+	down := httptest.NewServer(http.NotFoundHandler())
+	defer down.Close()
+	api, err := management.New(management.Config{URL: "http://user:password@" + down.Listener.Addr().String(), Timeout: time.Minute})
+	require.NoError(t, err)
+	defer api.Close()
+	q := &queue{
+		limiter:     &Limiter{Client: &broker.Client{Management: api}},
+		limits:      limits{amount: amount{100, unlimited}, delaysRequeues: true},
+		refreshedAt: time.Now().Add(-time.Hour),
+	}
+	require.NoError(t, q.measure(t.Context(), []Load{{}}, 0))
+	_, err = q.hasRoomFor(Load{}, true)
+	require.ErrorContains(t, err, "when the API answers")
 }
