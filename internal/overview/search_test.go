@@ -246,8 +246,9 @@ func TestWaitingMessagesAreAGapIfNothingIsFound(t *testing.T) {
 		"has 1,200 messages, including":     {ops.Report{Waiting: 1200}, 1200, scan},
 		"read the 2 in holding queues":      {ops.Report{Waiting: 3, Holding: holding(2)}, 3, scan},
 		"read the 3 in holding queues":      {ops.Report{Waiting: 3, Holding: holding(3)}, 3, status},
-		"has at least 1 message":            {ops.Report{Waiting: 1, Uncounted: []string{"level"}}, 1, scan},
+		"has at least 1 message":            {ops.Report{Waiting: 1, Levels: []ops.Level{{Exists: true}}}, 1, scan},
 		"has an unknown number of messages": {ops.Report{Holding: []ops.HoldingQueue{{}}}, 0, status},
+		"unknown number of messages in new": {ops.Report{Queues: []ops.ConsumerQueue{{Queue: "new"}}}, 0, status},
 		"7 messages in mailer had not been": {ops.Report{Queues: backlog}, 7, status},
 	} {
 		queues := Answer{waitingGaps: newSearch(t, "x").waitingGaps(&test.report)}
@@ -260,5 +261,5 @@ func TestWaitingMessagesAreAGapIfNothingIsFound(t *testing.T) {
 		assert.Equal(t, []string{test.command}, gap.Commands, says)
 		assert.True(t, newAnswer("x", queues, Answer{Places: []Place{{Kind: Timers, Matches: 1}}}).Complete, says)
 	}
-	assert.Empty(t, newSearch(t, "x").waitingGaps(&ops.Report{Holding: holding(0), Queues: backlog[:1]}))
+	assert.Empty(t, newSearch(t, "x").waitingGaps(&ops.Report{Holding: holding(0), Queues: backlog[:1], Uncounted: []string{"idle.failed"}}))
 }

@@ -1,6 +1,8 @@
 package overview
 
 import (
+	"slices"
+
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
@@ -24,19 +26,12 @@ func (s Search) waitingGaps(report *ops.Report) (gaps []Place) {
 func (s Search) delayedGap(report *ops.Report) Place {
 	place := Place{Kind: DelayedMessages, Waiting: report.Waiting}
 	held, isHeldKnown := report.Held()
-	isCounted := isHeldKnown && len(report.Uncounted) == 0
+	isUncounted := func(level ops.Level) bool { return level.Exists && level.Ready == nil }
+	isCounted := isHeldKnown && !slices.ContainsFunc(report.Levels, isUncounted)
 	if isCounted && report.Waiting == 0 {
 		return place
 	}
-	count := humanize.Count(int(report.Waiting), "message")
-	switch {
-	case isCounted:
-	case report.Waiting > 0:
-		count = "at least " + count
-	default:
-		count = "an unknown number of messages"
-	}
-	place.Gap = "delayed messages: the ladder has " + count + ", including any retries and deferred messages."
+	place.Gap = "delayed messages: the ladder has " + describeCount(report.Waiting, isCounted) + ", including any retries and deferred messages."
 	if held > 0 {
 		place.Gap += " Nothing can read the " + humanize.Number(int(held)) + " in holding queues before they are due."
 	}
@@ -53,16 +48,31 @@ func (s Search) delayedGap(report *ops.Report) Place {
 func (s Search) backlogGap(report *ops.Report) Place {
 	place := Place{Kind: ConsumerQueues}
 	var queues []string
+	isCounted := true
 	for _, q := range report.Queues {
-		if n := optional.OrZero(q.Ready) + optional.OrZero(q.Unacknowledged) + q.Delayed; n > 0 {
+		n := optional.OrZero(q.Ready) + optional.OrZero(q.Unacknowledged) + q.Delayed
+		isUncounted := q.Ready == nil && !q.Paused // a deleted queue can still be listed as paused
+		if n > 0 || isUncounted {
 			place.Waiting += n
 			queues = append(queues, q.Queue)
 		}
+		isCounted = isCounted && !isUncounted
 	}
-	if place.Waiting > 0 {
-		place.Gap = "consumers' queues: " + humanize.Count(int(place.Waiting), "message") + " in " + listNames(queues) +
+	if len(queues) > 0 {
+		place.Gap = "consumers' queues: " + describeCount(place.Waiting, isCounted) + " in " + listNames(queues) +
 			" had not been handled some seconds ago."
 		place.Commands = s.statusCommand()
 	}
 	return place
+}
+
+func describeCount(messages int64, isCounted bool) string {
+	count := humanize.Count(int(messages), "message")
+	switch {
+	case isCounted:
+		return count
+	case messages > 0:
+		return "at least " + count
+	}
+	return "an unknown number of messages"
 }
