@@ -18,6 +18,8 @@ import (
 
 // exportFormat selects whole timers. Its arguments are the conditions for the two tables. It is one
 // statement, because pages would not show one instant, and each would read the whole outbox.
+// An unsendable timer comes last of its key, or the import of a later part of the file would
+// replace it.
 var exportFormat = `
 SELECT destination, key, message_id::text, ` + unixMicrosSQL("due") + `, coalesce(` + deadlineTextSQL + `, ''),
     content_type, ` + textHeadersSQL + `, body, attempts, coalesce(error, ''), unsendable
@@ -25,7 +27,7 @@ FROM (
     SELECT ` + timerColumnsSQL + `, 0 AS attempts, NULL::text AS error, false AS unsendable FROM ladder.timers WHERE %s
     UNION ALL
     SELECT ` + timerColumnsSQL + `, attempts, error, ` + isUnsendableSQL + ` FROM ladder.outbox WHERE %s
-) AS exported ORDER BY destination, key`
+) AS exported ORDER BY destination, key, unsendable`
 
 // Export calls write for each selected timer, as its row arrives. It stops at the first error.
 func (internals) Export(ctx context.Context, t *Timers, conn *pgx.Conn, filter Filter, write func(DueEntry) error) error {

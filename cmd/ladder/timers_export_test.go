@@ -109,6 +109,19 @@ func TestAnImportMeetsOtherTimers(t *testing.T) {
 	assert.Equal(t, before, to.rows())
 }
 
+func TestAnExportCanBeSplitAnywhere(t *testing.T) {
+	t.Parallel()
+	from, to := newTimerFixture(t), newTimerFixture(t)
+	for i := range 20 {
+		from.schedule(from.pool, fmt.Sprint(i), time.Hour, "waiting")
+		from.leaving("reminders", fmt.Sprint(i), never, 2)
+	}
+	for line := range strings.Lines(from.export()) {
+		require.Zero(t, to.restore(line).code)
+	}
+	assert.Equal(t, from.rows(), to.rows())
+}
+
 func TestAnExportTakesTheFiltersOfAList(t *testing.T) {
 	t.Parallel()
 	s := newTimerFixture(t)
