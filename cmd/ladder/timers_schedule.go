@@ -205,8 +205,10 @@ func (c *timersScheduleCommand) read(ctx context.Context, in io.Reader, unknownZ
 	if err != nil {
 		return all, err
 	}
-	if err := checkTimer(ctx, checker, timer.Timer{Destination: c.destination}); c.destination != "" && err != nil {
-		return all, err
+	if c.destination != "" {
+		if err := checkTimer(ctx, checker, timer.Timer{Destination: c.destination}); err != nil {
+			return all, err
+		}
 	}
 	if c.File != nil && *c.File != "-" {
 		file, err := os.Open(*c.File)

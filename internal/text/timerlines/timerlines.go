@@ -49,6 +49,7 @@ func Read(input []byte, destination string, now time.Time, ifAbsent bool, fn fun
 		t.Line = number
 		t.Destination = cmp.Or(t.Destination, destination)
 		name := [2]string{t.Destination, t.Key}
+		isUndelayed := t.Delay == 0 && t.At.IsZero()
 		switch {
 		case err != nil:
 			return err
@@ -59,7 +60,7 @@ func Read(input []byte, destination string, now time.Time, ifAbsent bool, fn fun
 		case t.wasClaimed():
 		case lineOfKey[name] > 0:
 			return fmt.Errorf("the key %q is also on line %d: each timer needs another key", t.Key, lineOfKey[name])
-		case t.Delay != 0, !t.At.IsZero(), ifAbsent:
+		case !isUndelayed || ifAbsent:
 			lineOfKey[name] = number
 		}
 		lineOfID[t.MessageID] = number
