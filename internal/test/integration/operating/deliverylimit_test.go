@@ -148,7 +148,7 @@ func TestNothingIsReadUnderAPolicysLimit(t *testing.T) {
 }
 
 // Only one policy applies to a queue, so the printed one must keep the settings of the old one.
-func TestFaultPrintedPoliciesLiftADeliveryLimit(t *testing.T) {
+func TestFaultLongPrintedPoliciesLiftADeliveryLimit(t *testing.T) {
 	t.Parallel()
 	const queue = "work's (dead)"
 	s, ctx := newSite(t, brokertest.Controlled(t), oneLevel), fixture.Unhurried(t)
