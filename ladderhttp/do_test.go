@@ -74,7 +74,7 @@ func TestStatusError(t *testing.T) {
 	} {
 		err := failureOf(t, answering(status, "60"), newPost(t, secretURL))
 		require.EqualError(t, err, want)
-		grouped, _ := cause.Of(err.Error())
+		grouped, _ := cause.Of(err.Error(), "")
 		assert.Equal(t, want, grouped, "the command and the page keep the statuses apart")
 
 		var answer *ladderhttp.StatusError

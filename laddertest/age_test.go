@@ -221,7 +221,7 @@ func TestTooOldMessageNamesItsHeldKey(t *testing.T) {
 		b.Drain()
 		named := 0
 		for _, d := range b.Failed("work") {
-			general, words := cause.Of(d.Failure.Reason)
+			general, words := cause.Of(d.Failure.Reason, d.Failure.Key)
 			assert.NotContains(t, general, "ann")
 			if slices.Contains(words, "ann") {
 				named++

@@ -2,6 +2,7 @@ package ladderui
 
 import (
 	"html/template"
+	"strconv"
 	"time"
 
 	"github.com/rabbitladder/ladder/internal/overview"
@@ -24,6 +25,11 @@ func (g *group) ShownValues() []overview.Value { return overview.ValuesNotIn(g.L
 // ValueLink returns the URL of the group's messages with this host or word.
 func (g *group) ValueLink(v overview.Value) template.URL {
 	return g.Selection.Link("messages", "search", v.Text)
+}
+
+// KeyLink returns the URL of the group's messages with this customer key.
+func (g *group) KeyLink(k overview.Value) template.URL {
+	return g.Selection.Link("messages", "for-key", strconv.Quote(k.Text))
 }
 
 // A groupSummary holds the largest groups of a set of messages.

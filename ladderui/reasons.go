@@ -163,7 +163,7 @@ func newReasonsFirst(rows []*reasonRow) []*reasonRow {
 func (row *reasonRow) setLabel() {
 	row.Label = row.Queues[0].Label
 	for _, r := range row.Queues[1:] {
-		row.Label = cause.Common(row.Label, r.Label)
+		row.Label = cause.Common(r.Pattern, row.Label, r.Label)
 	}
 	for _, r := range row.Queues {
 		r.ShownValues = overview.ValuesNotIn(row.Label, r.Values)

@@ -35,8 +35,8 @@ func TestJoinedReasonHasALinkAndACountForEachQueue(t *testing.T) {
 			ID: "g1", Label: "https://a.example/in: EOF", Queue: "hooks", FailedQueue: "hooks.failed", Retrying: 7, Failed: 5, Since: first.Add(time.Hour),
 			Values: []overview.Value{{Text: "a.example", Messages: 12, Failed: 5}},
 		},
-		&overview.Reason{ID: "g1", Label: "https://b.example/in: EOF", Queue: "billing", Retrying: 3, Ungrouped: true, Since: first},
-		&overview.Reason{ID: "g1", Label: "https://b.example/in: EOF", Queue: "mailer", Attempts: 2},
+		&overview.Reason{ID: "g1", Label: "https://b.example/in: EOF", Pattern: "https://…: EOF", Queue: "billing", Retrying: 3, Ungrouped: true, Since: first},
+		&overview.Reason{ID: "g1", Label: "https://b.example/in: EOF", Pattern: "https://…: EOF", Queue: "mailer", Attempts: 2},
 	)
 	assert.Equal(t, "https://…: EOF hooks 7 retrying , 5 failed billing 3 retrying , failed: – mailer 2 failed attempts "+
 		"In hooks: a.example 12 3 queues 10 5 2025-12-24 08:00:00 UTC", text)

@@ -27,7 +27,7 @@ type listSummary struct {
 // printFailed takes the name of a consumer's queue or of its failed queue.
 func (s listSummary) printFailed(ctx context.Context, queue string) error {
 	return printGroups(s.stdio.out, "reason", s.groups(ctx, queue), func(g overview.Group, label string) []string {
-		return []string{describeValues(label, g.Values)}
+		return []string{describeValues(label, g.Values), describeKeys(g.Keys, g.MoreKeys)}
 	})
 }
 

@@ -45,7 +45,7 @@ func reasonNotes(r *overview.Reason, label string) []string {
 	if r.Retrying+r.Failed == 0 {
 		return []string{humanize.Count(r.Attempts, "failed attempt") + " in the last hour"}
 	}
-	return []string{describeValues(label, r.Values), describeKeys(r)}
+	return []string{describeValues(label, r.Values), describeKeys(r.Keys, r.MoreKeys)}
 }
 
 // printRetryReasons sums up the waiting retries that match a list's filters.
@@ -109,15 +109,15 @@ func describeValues(label string, values []overview.Value) string {
 	return strings.Join(texts, ", ")
 }
 
-func describeKeys(r *overview.Reason) string {
-	if len(r.Keys) == 0 {
+func describeKeys(keys []overview.Value, more int) string {
+	if len(keys) == 0 {
 		return ""
 	}
 	var named []string
-	for _, k := range r.Keys {
+	for _, k := range keys {
 		named = append(named, overview.QuoteKey(k.Text)+" ("+humanize.Number(k.Messages)+")")
 	}
-	total := len(r.Keys) + r.MoreKeys
+	total := len(keys) + more
 	return humanize.Count(total, "key") + ": " + overview.ListKeys(named, total)
 }
 

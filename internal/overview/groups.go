@@ -46,18 +46,20 @@ type Message struct {
 func FailedMessage(d *ladder.Delivery) Message {
 	sent := table.Timestamp(d.Timestamp)
 	m := Message{Attempts: d.Attempt, Size: len(d.Body), First: sent, Last: lastFailure(d)}
+	var key string
 	if d.Failure != nil {
+		key = d.Failure.Key
 		m.Reason = humanize.Shorten(d.Failure.Reason, maxReasonBytes)
 		m.First = d.Failure.First
 		if d.Failure.HasKey {
-			m.keys = []string{humanize.Shorten(d.Failure.Key, maxLabelBytes)}
+			m.keys = []string{humanize.Shorten(key, maxLabelBytes)}
 		}
 	}
 	if death, died := cause.LastDeath(d); died && d.Failure == nil {
 		m.First = death.Time
 	}
 	m.First = jsontime.OrZero(m.First)
-	general, words := cause.Of(m.Reason)
+	general, words := cause.Of(m.Reason, key)
 	label, hosts := cause.WithoutHosts(general)
 	m.Label = cmp.Or(label, "no reason recorded: RabbitMQ or another library moved them here")
 	m.hosts = hosts
@@ -102,7 +104,11 @@ type Group struct {
 	Attempts    int
 	// Values lists the most frequent of the hosts or variable words in the reasons.
 	Values []Value
+	// Keys are the customer keys with the most messages. MoreKeys counts the others.
+	Keys     []Value
+	MoreKeys int
 
+	pattern            string // the Label of each of its messages
 	common             string // see [cause.Common]
 	hosts, words, keys valueCounter
 }
@@ -124,11 +130,11 @@ func (all GroupSet) Add(m Message) {
 		if len(all) == MaxGroups {
 			return
 		}
-		g = &Group{ID: id, Label: humanize.Shorten(m.Label, maxLabelBytes)}
+		g = &Group{ID: id, Label: humanize.Shorten(m.Label, maxLabelBytes), pattern: m.Label}
 		all[id] = g
 	}
 	g.Messages++
-	g.common = cause.Common(g.common, m.Reason)
+	g.common = cause.Common(g.pattern, g.common, m.Reason)
 	g.Attempts = max(g.Attempts, m.Attempts)
 	g.First = earlier(g.First, m.First)
 	if m.Last.After(g.Last) {
@@ -139,11 +145,12 @@ func (all GroupSet) Add(m Message) {
 	g.keys.add(m.keys, 1, time.Time{})
 }
 
-// Sorted returns the groups with their Values, the largest first.
+// Sorted returns the groups with their Values and Keys, the largest first.
 func (all GroupSet) Sorted() (sorted []Group) {
 	for _, g := range all {
 		g.Label = cmp.Or(g.common, g.Label)
 		g.Values = mostFrequent(g.hosts, g.words, g.Messages)
+		g.Keys, g.MoreKeys = mostAffected(g.keys)
 		sorted = append(sorted, *g)
 	}
 	slices.SortFunc(sorted, func(a, b Group) int {

@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -38,6 +39,24 @@ func TestLabelKeepsWhatTheWholeGroupShares(t *testing.T) {
 			assert.Equal(t, want, Reasons(nil, groups[0].First, map[string][]Group{"hooks.failed": groups}, nil)[0].Label)
 			slices.Reverse(reasons)
 		}
+	}
+}
+
+func TestLabelNamesTheCustomerOnlyIfNoOtherIsAffected(t *testing.T) {
+	t.Parallel()
+	for want, keys := range map[string][]string{
+		"order … of acme: https://a.example/acme: EOF": {"acme", "acme", "acme"},
+		"order … of …: https://…: EOF":                 {"acme", "acme", "shop7", "globex"},
+	} {
+		all := GroupSet{}
+		for i, key := range keys {
+			reason := fmt.Sprintf("order %d of %s: https://a.example/%[2]s: EOF", i, key)
+			all.Add(FailedMessage(&ladder.Delivery{Failure: &ladder.Failure{Reason: reason, Key: key, HasKey: true}}))
+		}
+		groups := all.Sorted()
+		require.Len(t, groups, 1, want)
+		assert.Equal(t, want, groups[0].Label)
+		assert.Equal(t, "acme", groups[0].Keys[0].Text)
 	}
 }
 

@@ -105,7 +105,7 @@ func (d *Journal) addRetry(n ops.Note, p parsedCause) {
 		d.retriesByReason[reasonKey{n.Queue, p.label}] = g
 	}
 	g.messages++
-	g.common = cause.Common(g.common, n.Reason)
+	g.common = cause.Common(p.label, g.common, n.Reason)
 	if wait := n.Next.Sub(n.Time); wait > time.Hour/2 {
 		for _, host := range append([]string{""}, p.hosts...) {
 			key := streakKey{reasonKey{n.Queue, p.label}, host}
@@ -117,7 +117,7 @@ func (d *Journal) addRetry(n ops.Note, p parsedCause) {
 	}
 	g.hosts.add(p.hosts, 1, time.Time{})
 	if len(p.hosts) == 0 && n.Reason != n.Cause && g.messages <= MaxGroupedMessages {
-		_, words := cause.Of(n.Reason)
+		_, words := cause.Of(n.Reason, n.Key)
 		g.words.add(words, 1, time.Time{})
 	} else if g.messages > MaxGroupedMessages {
 		g.words = nil // too many messages to count all words, and partial counts would mislead

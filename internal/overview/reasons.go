@@ -16,6 +16,7 @@ import (
 type Reason struct {
 	ID          string
 	Label       string
+	Pattern     string // like Label, but without any variable part
 	Queue       string
 	FailedQueue string
 	Retrying    int
@@ -53,8 +54,7 @@ func Reasons(d *Journal, since time.Time, failed map[string][]Group, queues []op
 		for i, v := range r.Values {
 			r.Values[i].Failed = max(r.failed.hosts[v.Text].Messages, r.failed.words[v.Text].Messages)
 		}
-		r.Keys = largest(slices.Collect(maps.Values(r.keys)), MaxNamedKeys)
-		r.MoreKeys = len(r.keys) - len(r.Keys)
+		r.Keys, r.MoreKeys = mostAffected(r.keys)
 		for i, k := range r.Keys {
 			r.Keys[i].Failed = r.failed.keys[k.Text].Messages
 		}
@@ -87,6 +87,7 @@ func (all reasonSet) getOrAdd(queue, id, label string) *Reason {
 func (all reasonSet) getOrAddByKey(key reasonKey) *Reason {
 	r := all.getOrAdd(key.queue, GroupID(key.label), key.label)
 	r.key = key
+	r.Pattern = key.label
 	return r
 }
 
@@ -111,7 +112,7 @@ func (all reasonSet) addAttempts(failures []ops.Failures) {
 			byKey[key] = all.getOrAddByKey(key)
 		}
 		byKey[key].Attempts += f.Attempts()
-		byKey[key].common = cause.Common(byKey[key].common, f.Reason)
+		byKey[key].common = cause.Common(key.label, byKey[key].common, f.Reason)
 	}
 }
 
@@ -135,7 +136,8 @@ func (all reasonSet) addFailed(failed map[string][]Group, queues []ops.ConsumerQ
 			r.Since = g.First
 			r.FailedQueue = name
 			r.failed = g
-			r.common = cause.Common(r.common, g.common)
+			r.Pattern = g.pattern
+			r.common = cause.Common(r.Pattern, r.common, g.common)
 			if r.Retrying > MaxGroupedMessages {
 				r.words = nil // word counts are missing for such a large group of retries, so a total would be wrong
 			} else {

@@ -23,7 +23,7 @@ type Value struct {
 // ValuesNotIn returns the values that are worth printing below a label. It leaves out each host or
 // word that the label shows anyway, such as "int64" in "cannot unmarshal string into int64".
 func ValuesNotIn(label string, values []Value) []Value {
-	general, words := cause.Of(label)
+	general, words := cause.Of(label, "")
 	_, hosts := cause.WithoutHosts(general)
 	return slices.DeleteFunc(slices.Clone(values), func(v Value) bool {
 		return slices.Contains(hosts, v.Text) || slices.Contains(words, v.Text)
@@ -77,6 +77,12 @@ func mostFrequent(hosts, words valueCounter, messages int) []Value {
 		all = slices.DeleteFunc(all, isRare)
 	}
 	return largest(all, maxShownValues)
+}
+
+// mostAffected returns the customer keys that a summary names, and the number of the others.
+func mostAffected(keys valueCounter) (named []Value, more int) {
+	named = largest(slices.Collect(maps.Values(keys)), MaxNamedKeys)
+	return named, len(keys) - len(named)
 }
 
 // largest sorts the values, and returns the n with the most messages.

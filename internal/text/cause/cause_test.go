@@ -34,7 +34,7 @@ func TestCause(t *testing.T) {
 		"a://":                                          "a://",
 		"Größe 17 fehlt":                                "Größe … fehlt",
 	} {
-		assert.Equal(t, want, string(cause.Append(nil, reason)))
+		assert.Equal(t, want, string(cause.Append(nil, reason, "")))
 	}
 }
 
@@ -60,10 +60,10 @@ func TestTheIDsOfARequestAreNoPartOfItsCause(t *testing.T) {
 			requestID := base32.StdEncoding.EncodeToString(randomBytes(10)) // some have no digit
 			hostID := base64.StdEncoding.EncodeToString(randomBytes(56 + i%3))
 			reason := fmt.Sprintf(format, requestID, hostID)
-			general, words := cause.Of(reason)
+			general, words := cause.Of(reason, "")
 			require.Equal(t, want, general, reason)
 			require.Equal(t, []string{requestID, hostID}, words)
-			common = cause.Common(common, reason)
+			common = cause.Common(general, common, reason)
 		}
 		assert.Equal(t, want, common)
 	}
@@ -82,7 +82,7 @@ func TestTextsThatResembleAnIDStayInTheCause(t *testing.T) {
 		"RequestIdentifierWasUsedTwiceInAPI",
 		"missing: Settings/Payments/Provider/Cards/APIKey=",
 	} {
-		assert.Equal(t, reason, string(cause.Append(nil, reason)))
+		assert.Equal(t, reason, string(cause.Append(nil, reason, "")))
 	}
 }
 
@@ -95,18 +95,18 @@ func TestPatternsAndValues(t *testing.T) {
 		"dial tcp 10.0.0.7:443: refused":                                    {"dial tcp …: refused", "", "10.0.0.7:443"},
 		"file:///tmp/a ://":                                                 {"file://… ://…", "", ""},
 	} {
-		general, words := cause.Of(reason)
+		general, words := cause.Of(reason, "")
 		pattern, hosts := cause.WithoutHosts(general)
 		assert.Equal(t, want, [3]string{pattern, strings.Join(hosts, " "), strings.Join(words, " ")}, reason)
 	}
 }
 
 func FuzzCause(f *testing.F) {
-	f.Add("POST https://user@hooks.shop24.example/v1: 403 Forbidden (order 17, a@b.example)")
-	f.Add("RequestID: QWERTZASDFGHYXCV, HostID: a+B/cdefGHIJklm0nop=")
-	f.Fuzz(func(t *testing.T, reason string) {
-		general, words := cause.Of(reason)
-		assert.Equal(t, "before"+general, string(cause.Append([]byte("before"), reason)))
+	f.Add("POST https://user@hooks.shop24.example/v1: 403 Forbidden (order 17, a@b.example)", "order")
+	f.Add("RequestID: QWERTZASDFGHYXCV, HostID: a+B/cdefGHIJklm0nop=", "")
+	f.Fuzz(func(t *testing.T, reason, key string) {
+		general, words := cause.Of(reason, key)
+		assert.Equal(t, "before"+general, string(cause.Append([]byte("before"), reason, key)))
 		for _, word := range words {
 			assert.Contains(t, reason, word)
 		}

@@ -110,7 +110,7 @@ func (enc *encoder) write(p *page, b *journal.Batch, n *journal.Note) {
 
 	source := enc.sourceIndex(p, b, n)
 	reason := n.Reason + n.Comment // a note about a message has only one of them
-	group := enc.groupIndex(p, reason)
+	group := enc.groupIndex(p, reason, n.Key)
 	prefixLen, suffixLen := commonAffixes(reason, p.groups[group].example)
 	middle := reason[prefixLen : len(reason)-suffixLen]
 	h := noteHeader{
@@ -166,8 +166,8 @@ func (enc *encoder) sourceIndex(p *page, b *journal.Batch, n *journal.Note) int 
 }
 
 // groupIndex returns the index of a reason's group in p.groups, and adds the group if it is new.
-func (enc *encoder) groupIndex(p *page, reason string) int {
-	enc.cause = cause.Append(enc.cause[:0], reason)
+func (enc *encoder) groupIndex(p *page, reason, key string) int {
+	enc.cause = cause.Append(enc.cause[:0], reason, key)
 	if i, known := enc.groups[string(enc.cause)]; known {
 		return i
 	}

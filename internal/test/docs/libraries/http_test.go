@@ -145,7 +145,7 @@ func TestRefusedTokenShowsOnlyItsCodeOrStatus(t *testing.T) {
 		"403 Forbidden":             answer(403, json, `{"error": {"message": "secret"}}`),
 	} {
 		want = "the issuer answered " + want
-		grouped, _ := cause.Of(want)
+		grouped, _ := cause.Of(want, "")
 		assert.Equal(t, want, grouped, "the command and the page keep the reasons apart")
 		for name, client := range tokenClients(t.Context(), t, serve(t, issuer)+"/secret") {
 			assert.Equal(t, want, requireNoToken(t, client), name)
