@@ -28,12 +28,12 @@ type reasonTable struct {
 	HasFailedColumn bool
 }
 
-// newReasonTable returns a table of up to n rows, with the new reasons first. The arguments d and
+// newReasonTable returns a table of up to n rows, the most urgent first. The arguments d and
 // failed are those of [overview.Reasons], and can be nil.
 func newReasonTable(all []*overview.Reason, n int, d *overview.Journal, failed map[string][]overview.Group, p period) reasonTable {
 	rows := joinReasons(all, p)
 	markNewReasons(rows, d, failed, p)
-	rows = newReasonsFirst(rows)
+	newReasonsFirst(rows)
 	t := reasonTable{
 		Rows:       rows[:min(n, len(rows))],
 		More:       max(0, len(rows)-n),
@@ -67,29 +67,34 @@ func (t reasonTable) Hidden() int { return len(t.Rest().Rows) + t.More }
 // A reasonRow is one reason in all the queues that have it.
 type reasonRow struct {
 	ID, Label        string
-	Queues           []*queueReason // the largest first
+	Queues           []*queueReason // in the order of [overview.Reasons]
 	Retrying, Failed int
 	Ungrouped        bool      // Failed leaves out a queue whose messages were not read
 	Since            time.Time // the earliest known start
-	IsNew            bool      // the reason began in the table's period
+	IsNew            bool      // the reason began in the table's period, and is not cleared
 	Trend            sparkline // failed attempts over time
 
-	size, attempts int // for sorting
+	urgency        overview.Urgency // of its most urgent queue
+	size, attempts int              // for sorting
 }
 
-// joinReasons returns a row for each ID, the largest first. Rows of equal size keep the order of
-// [overview.Reasons].
+// joinReasons returns a row for each ID, ordered by urgency and then by size. Equal rows keep the
+// order of [overview.Reasons].
 func joinReasons(all []*overview.Reason, p period) (rows []*reasonRow) {
 	byID := map[string]*reasonRow{}
 	for _, r := range all {
 		if byID[r.ID] == nil {
-			byID[r.ID] = &reasonRow{ID: r.ID}
+			byID[r.ID] = &reasonRow{ID: r.ID, urgency: r.Urgency}
 			rows = append(rows, byID[r.ID])
 		}
 		byID[r.ID].add(&queueReason{Reason: r, period: p})
 	}
 	slices.SortStableFunc(rows, func(a, b *reasonRow) int {
-		return cmp.Or(cmp.Compare(b.size, a.size), cmp.Compare(b.attempts, a.attempts))
+		return cmp.Or(
+			cmp.Compare(a.urgency, b.urgency),
+			cmp.Compare(b.size, a.size),
+			cmp.Compare(b.attempts, a.attempts),
+		)
 	})
 	return rows
 }
@@ -133,30 +138,30 @@ func markNewReasons(rows []*reasonRow, d *overview.Journal, failed map[string][]
 	// An unknown time is zero, so it counts as too early, here and above.
 	beganEarlier := func(r *queueReason) bool { return r.Since.Before(start) }
 	for _, row := range rows {
-		row.IsNew = !isOld[row.ID] && !slices.ContainsFunc(row.Queues, beganEarlier)
+		beganInPeriod := !isOld[row.ID] && !slices.ContainsFunc(row.Queues, beganEarlier)
+		row.IsNew = beganInPeriod && row.urgency < overview.JustCleared
 	}
 }
 
-// newReasonsFirst moves the new rows to the front, but keeps the first row, which is the largest,
-// among the visible ones.
-func newReasonsFirst(rows []*reasonRow) []*reasonRow {
+// newReasonsFirst moves the new rows before the others of the same urgency. The first row, which is
+// the largest of the most urgent ones, stays visible.
+func newReasonsFirst(rows []*reasonRow) {
 	if len(rows) == 0 {
-		return nil
-	}
-	var fresh, old []*reasonRow
-	for _, row := range rows[1:] {
-		if row.IsNew {
-			fresh = append(fresh, row)
-		} else {
-			old = append(old, row)
-		}
+		return
 	}
 	largest := rows[0]
-	position := 0
-	if !largest.IsNew {
-		position = min(len(fresh), maxVisibleReasons-1)
+	age := func(row *reasonRow) int {
+		if row.IsNew {
+			return 0
+		}
+		return 1
 	}
-	return slices.Insert(slices.Concat(fresh, old), position, largest)
+	slices.SortStableFunc(rows, func(a, b *reasonRow) int {
+		return cmp.Or(cmp.Compare(a.urgency, b.urgency), cmp.Compare(age(a), age(b)))
+	})
+	for i := slices.Index(rows, largest); i >= maxVisibleReasons; i-- {
+		rows[i-1], rows[i] = rows[i], rows[i-1]
+	}
 }
 
 // setLabel keeps what the labels of all queues share, and selects the values that it hides.
@@ -194,7 +199,7 @@ func (row *reasonRow) VisibleQueues() []*queueReason {
 	return row.Queues[:min(len(row.Queues), maxVisibleReasonQueues)]
 }
 
-// FirstWithValues returns the largest queue that has values or keys, or nil. A row of
+// FirstWithValues returns the first queue that has values or keys, or nil. A row of
 // several queues shows only that queue's values without a click. The row cannot add up the values,
 // because each queue lists only its most frequent ones.
 func (row *reasonRow) FirstWithValues() *queueReason {

@@ -136,3 +136,79 @@ func TestOneBugInSeveralQueuesHasOneRow(t *testing.T) {
 	link := found(rows[0], `href="([^"]+)"`)[0]
 	assert.Contains(t, plainly(s.content(link)), "23 messages the next one first")
 }
+
+func TestOneBugThatNamesTheCustomerHasOneRow(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.withJournal()
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: "hooks"}))
+	keys := []string{"acme", "acme", "acmecorp", "globex", "initech", "umbrella", "acme"}
+	reason := func(i int) string {
+		if i == len(keys)-1 {
+			return "the account of " + keys[i] + " is closed"
+		}
+		return "render the webhook for " + keys[i] + ": no field ETA"
+	}
+	s.store("hooks", len(keys), func(i int, m *amqp.Publishing) {
+		m.Headers[ladder.HeaderFailureReason] = reason(i)
+		m.Headers[ladder.HeaderFailureKey] = keys[i]
+	})
+	s.note(len(keys), func(i int) journal.Note {
+		n := retryNote("hooks", reason(i), i, time.Now())
+		n.SetKey(keys[i])
+		return n
+	})
+
+	const bug = "render the webhook for …: no field ETA "
+	table := s.reasons(bug + `customer key "acme" 4 customer key "acmecorp" 2 customer key "globex" 2 and 2 more keys hooks 6 6`)
+	assert.Contains(t, table, `the account of acme is closed customer key "acme" 2 hooks 1 1`)
+	retries := found(s.content(""), `href="(retrying\?group=[^"]+)"`)[0]
+	assert.Contains(t, plainly(s.content(retries)), "6 messages the next one first")
+
+	failed := s.content("failed")
+	assert.Contains(t, plainly(failed), bug+`customer key "acme" 2 customer key "acmecorp" 1`)
+	ofOneKey := s.content(found(failed, `href="(messages\?for-key=[^"]+)"`)[0])
+	assert.Contains(t, plainly(ofOneKey), "2 messages")
+	assert.NotContains(t, ofOneKey, "acmecorp")
+
+	page := s.open("failed", true)
+	page.click(`//a[starts-with(@aria-label, "Replay: render")]`)
+	page.click(`//button[.="Replay 6 messages"]`)
+	page.sees("6 messages")
+	assert.Contains(t, s.await("failed", "is closed"), "the account of acme")
+	assert.Len(t, s.messageLinks("hooks.failed"), 1)
+}
+
+func TestRepairedReasonsDoNotHideALiveOutage(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.withJournal()
+	require.NoError(t, s.operator.Declare(testwait.Context(t), ops.ConsumerObjects{Queue: "hooks"}))
+	s.store("hooks", 50, func(int, *amqp.Publishing) {})
+	var notes []journal.Note
+	addFailed := func(reason string, age time.Duration) {
+		n := retryNote("hooks", reason, len(notes), time.Now().Add(-age))
+		n.Kind = journal.Failed
+		n.Next = 0
+		notes = append(notes, n)
+	}
+	for _, field := range []string{"name", "street", "town", "country", "phone"} {
+		for range 20 { // these messages have been replayed
+			addFailed("the template has no field "+field, time.Minute)
+		}
+	}
+	const outage = "the bank does not answer"
+	addFailed(outage, 5*time.Hour)
+	for range 3 {
+		notes = append(notes, retryNote("hooks", outage, len(notes), time.Now()))
+	}
+	s.note(len(notes), func(i int) journal.Note { return notes[i] })
+
+	s.reasons("smtp: connection refused")
+	s.await("", outage)
+	rows := found(s.content(""), `(?s)<tr data-key="g\w+">(.*?)</tr>`)
+	require.Len(t, rows, 7)
+	assert.Contains(t, rows[0], outage)
+	assert.Contains(t, rows[1], "smtp: connection refused")
+	assert.NotContains(t, strings.Join(rows, ""), ">new<")
+}

@@ -26,6 +26,7 @@ type Reason struct {
 	// Attempts counts the failed attempts in the requested period.
 	Attempts int
 	Since    time.Time
+	Urgency  Urgency
 	Values   []Value
 	// Keys are the customer keys with the most retrying and failed messages. MoreKeys counts the
 	// others, up to maxValues.
@@ -38,9 +39,9 @@ type Reason struct {
 	hosts, words, keys valueCounter
 }
 
-// Reasons says why messages fail, the most common reason first. It combines the journal's waiting
-// retries, its failed attempts since a time, and the groups of the failed queues. A failed queue
-// that could not be grouped has a nil value in the map. The journal can be nil.
+// Reasons says why messages fail, ordered by urgency and then by size. It combines the journal's
+// waiting retries, its failed attempts since a time, and the groups of the failed queues. A failed
+// queue that could not be grouped has a nil value in the map. The journal can be nil.
 func Reasons(d *Journal, since time.Time, failed map[string][]Group, queues []ops.ConsumerQueue) []*Reason {
 	all := reasonSet{}
 	if d != nil {
@@ -58,12 +59,14 @@ func Reasons(d *Journal, since time.Time, failed map[string][]Group, queues []op
 		for i, k := range r.Keys {
 			r.Keys[i].Failed = r.failed.keys[k.Text].Messages
 		}
+		r.setUrgency(d)
 		if d != nil {
 			r.setStart(d)
 		}
 	}
 	return slices.SortedFunc(maps.Values(all), func(a, b *Reason) int {
 		return cmp.Or(
+			cmp.Compare(a.Urgency, b.Urgency),
 			cmp.Compare(b.sortWeight(), a.sortWeight()),
 			cmp.Compare(b.Attempts, a.Attempts),
 			cmp.Compare(a.Queue, b.Queue),
