@@ -2,10 +2,15 @@ package ladderui_test
 
 import (
 	"net/http"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rabbitladder/ladder/internal/test/testwait"
+	"github.com/rabbitladder/ladder/ops"
 	"github.com/rabbitladder/ladder/timer"
 )
 
@@ -51,4 +56,56 @@ func TestFindingsAskForMigrateIfSchedulesWait(t *testing.T) {
 
 	s.exec(`DELETE FROM ladder.recurring`)
 	require.NotContains(t, s.get("findings"), "timers and schedules")
+}
+
+const countOfFindings = `at("count-findings").innerText`
+
+func TestASlowPageDoesNotCountTheFindingsOfAnEarlierInspection(t *testing.T) {
+	t.Parallel()
+	for name, path := range map[string]string{"overview": "", "findings": "findings"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, nil)
+			var isSlow atomic.Bool
+			s.proxyAPI(func(r *http.Request) {
+				if isSlow.Load() && isForSurvey(r) {
+					time.Sleep(2 * time.Second) // the page header does not wait so long
+				}
+			})
+			for _, scripts := range []bool{false, true} {
+				require.NoError(t, s.operator.Pause(testwait.Context(t), queue))
+				s.await(path, "queue-paused")
+				require.NoError(t, s.operator.Resume(testwait.Context(t), queue))
+				s.until(func(r *ops.Report) bool { return len(r.Queues) == 1 && !r.Queues[0].Paused })
+
+				isSlow.Store(true)
+				page := s.open(path, scripts)
+				page.sees("No problems found")
+				isSlow.Store(false)
+				assert.NotContains(t, page.text(), "Findings\n1")
+				if scripts {
+					page.waitFor(countOfFindings + ` === "0"`)
+				}
+			}
+		})
+	}
+}
+
+func TestAFindingThatAnotherReplicaLacksKeepsItsCount(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.await("", "No problems found")
+	g := s.newGateway()
+	page := s.openURL(g.url, true)
+	page.renewOnlyOnRequest()
+	page.renew()
+	eval[string](page, `at("findings").innerHTML = "<article class=finding data-inspected>broker-restarted</article>"`)
+	eval[string](page, `at("count-findings").innerHTML = "<b class=bad>1</b>"`)
+	s.serve(s.operator, nil)
+	g.use(s.server.Config.Handler.ServeHTTP)
+
+	page.renew()
+	assert.Contains(t, page.text(), "broker-restarted")
+	assert.NotContains(t, page.text(), "No problems found")
+	assert.Equal(t, "1", eval[string](page, countOfFindings))
 }

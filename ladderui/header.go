@@ -56,10 +56,14 @@ const (
 func (h *handler) newPageHeader(r *request, name string) pageHeader {
 	waitForExtras := h.startLoadingExtras(r.Context(), headerTimeout)
 	counts := h.menuCounts(r)
+	findings := r.findingCount
+	if showsFindings := name == "" || name == "findings"; !showsFindings {
+		findings = h.recentFindingCount()
+	}
 	f := pageHeader{
 		Title:            pageTitle(r, name),
 		Environment:      h.environment(),
-		Links:            h.navLinks(counts, waitForExtras()),
+		Links:            h.navLinks(counts, findings, waitForExtras()),
 		ReadOnly:         !r.mayChange,
 		NeedsScriptEarly: r.isPost() || name == "",
 	}
@@ -128,8 +132,8 @@ func (h *handler) navSection(r *request, name string) string {
 	return name
 }
 
-// navLinks returns the navigation links with their counts. The report can be nil.
-func (h *handler) navLinks(report *ops.Report, s extras) (links []navLink) {
+// navLinks returns the navigation links with their counts. The pointers can be nil.
+func (h *handler) navLinks(report *ops.Report, findings *findingCount, s extras) (links []navLink) {
 	counts := map[string]*int64{"retrying": nil, "failed": nil, "parked": nil, "timers": nil, "schedules": nil, "findings": nil}
 	if report != nil {
 		counts["failed"] = overview.CountFailed(report)
@@ -143,9 +147,9 @@ func (h *handler) navLinks(report *ops.Report, s extras) (links []navLink) {
 		counts["schedules"] = new(int64(s.TimerSummary.Schedules))
 	}
 	canBeBad := []string{"failed", "parked"}
-	if last := h.lastFindingCount.Load(); last != nil && time.Since(last.at) < maxCacheAge {
-		counts["findings"] = new(int64(last.findings))
-		if last.hasProblems {
+	if findings != nil {
+		counts["findings"] = new(int64(findings.findings))
+		if findings.hasProblems {
 			canBeBad = append(canBeBad, "findings")
 		}
 	}

@@ -62,7 +62,7 @@ func (h *handler) serveLiveParts(w http.ResponseWriter, r *request) {
 	}
 	parts := liveParts{
 		Environment: h.environment(),
-		Links:       h.navLinks(report, waitForExtras()),
+		Links:       h.navLinks(report, h.recentFindingCount(), waitForExtras()),
 		Waiting:     h.summarizeWaiting(report),
 	}
 	_, _ = w.Write(render("live", parts))

@@ -32,6 +32,7 @@ type request struct {
 	hasBegunPage    bool                        // write has sent the headers
 	journalErr      atomic.Pointer[error]       // a failure to record the change in the journal; cleared once shown
 	brokerReport    *ops.Report                 // nil until the request has fetched one; the page header reuses it
+	findingCount    *findingCount               // nil until the request has inspected the ladder
 	writingProgress bool                        // true during writeProgress, which can run in the middle of a broker call or a scan
 
 	// sendAhead, if set, writes other parts of the page while the work of runWithProgress is slow.

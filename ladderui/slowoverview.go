@@ -64,7 +64,7 @@ func (w *overviewWriter) sendBoardAhead() bool {
 	if w.board == nil || w.isSentAhead {
 		return false
 	}
-	w.r.write("board ahead", earlyBoard{Board: w.board, h: w.h, report: w.r.brokerReport})
+	w.r.write("board ahead", earlyBoard{Board: w.board, h: w.h, report: w.r.brokerReport, findings: w.r.findingCount})
 	w.isSentAhead = true
 	return true
 }
@@ -76,11 +76,13 @@ type earlyBoard struct {
 	Board  *dashboard
 	h      *handler
 	report *ops.Report
+	// findings is nil unless the inspection has ended, and only the grouping is slow.
+	findings *findingCount
 }
 
 func (b earlyBoard) Environment() environment { return b.h.environment() }
 
-func (b earlyBoard) Links() []navLink { return b.h.navLinks(b.report, b.Board.extras) }
+func (b earlyBoard) Links() []navLink { return b.h.navLinks(b.report, b.findings, b.Board.extras) }
 
 // countsDelay is when a load asks for counts besides its inspection. The inspection of a near
 // broker has usually ended by then. The delay is shorter than progressDelay. Otherwise the page

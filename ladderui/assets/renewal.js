@@ -39,8 +39,10 @@ let lostFindingNotice = "";
 function show(fresh) {
   const inspectedAt = Number(document.querySelector(".findings:has([data-inspected])")?.dataset.read);
   localize(fresh);
-  const parts = isRenewedWhole() ? "main, header [data-live]" : "[data-live]";
-  for (const part of fresh.querySelectorAll(parts)) {
+  if (isRenewedWhole()) redraw(at("main"), fresh.getElementById("main"));
+  const keepsFindings = document.querySelector(".findings[data-ignored]"); // see knowsMore
+  if (keepsFindings) fresh.getElementById("count-findings").remove();
+  for (const part of fresh.querySelectorAll(isRenewedWhole() ? "header [data-live]" : "[data-live]")) {
     if (at(part.id)) redraw(at(part.id), part);
   }
   if (isRenewedWhole()) document.title = fresh.title;
@@ -106,7 +108,8 @@ whenParsed(async () => {
     return;
   }
   markTitle();
-  const lacksCounts = document.querySelector("#count-failed i");
+  const hasLateFindings = at("findings") && document.querySelector("#count-findings i");
+  const lacksCounts = hasLateFindings || document.querySelector("#count-failed i");
   if (!lacksCounts) await untilNextRenewal();
   for (;;) {
     await renew().catch((error) => setNotice(`its script has failed with "${error}".`));
