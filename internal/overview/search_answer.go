@@ -114,6 +114,12 @@ func (a *Answer) Matches() []Place {
 // Gaps returns the places that were not searched whole. Such a place can still have matches.
 func (a *Answer) Gaps() []Place { return slices.DeleteFunc(slices.Clone(a.Places), Place.isWhole) }
 
+// HasOnlyWaitingGaps reports whether each place that a search can read was searched whole.
+func (a *Answer) HasOnlyWaitingGaps() bool {
+	isSearchable := func(p Place) bool { return p.Kind != DelayedMessages && p.Kind != ConsumerQueues }
+	return !slices.ContainsFunc(a.Gaps(), isSearchable)
+}
+
 // maxSeparateGaps is how many queues with the same gap keep their own lines and commands.
 const maxSeparateGaps = 3
 

@@ -254,6 +254,8 @@ func TestWaitingMessagesAreAGapIfNothingIsFound(t *testing.T) {
 		queues := Answer{waitingGaps: newSearch(t, "x").waitingGaps(&test.report)}
 		answer := newAnswer("x", queues)
 		assert.False(t, answer.Complete, says)
+		assert.True(t, answer.HasOnlyWaitingGaps(), says)
+		assert.False(t, newAnswer("x", queues, noQueueRead("refused")).HasOnlyWaitingGaps(), says)
 		require.Len(t, answer.Gaps(), 1, says)
 		gap := answer.Gaps()[0]
 		assert.Contains(t, gap.Gap, says)
