@@ -12,7 +12,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/overview"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
-	"github.com/rabbitladder/ladder/internal/timerroute"
+	"github.com/rabbitladder/ladder/internal/text/timerroute"
 )
 
 var templateFuncs = template.FuncMap{

@@ -10,7 +10,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/optional"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/commandline"
-	"github.com/rabbitladder/ladder/internal/timerroute"
+	"github.com/rabbitladder/ladder/internal/text/timerroute"
 	"github.com/rabbitladder/ladder/timer"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/internal/text/humanize"
-	"github.com/rabbitladder/ladder/internal/timerroute"
+	"github.com/rabbitladder/ladder/internal/text/timerroute"
 	"github.com/rabbitladder/ladder/internal/timersearch"
 )
 

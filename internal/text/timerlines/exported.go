@@ -12,7 +12,7 @@ import (
 	"uuid"
 
 	"github.com/rabbitladder/ladder/internal/text/content"
-	"github.com/rabbitladder/ladder/internal/timerroute"
+	"github.com/rabbitladder/ladder/internal/text/timerroute"
 )
 
 // Origin has the fields that an exported timer keeps from its database. They mean the same as in

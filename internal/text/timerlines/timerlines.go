@@ -14,7 +14,7 @@ import (
 
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/content"
-	"github.com/rabbitladder/ladder/internal/timerroute"
+	"github.com/rabbitladder/ladder/internal/text/timerroute"
 )
 
 // Example is a valid line.
