@@ -77,10 +77,18 @@ func TestTimerCommandsTakeAnExchange(t *testing.T) {
 		forQueue := s.listed()
 		const lines = `{"key": "p:1", "delay": "1h"}` + "\n" + `{"key": "p:2", "delay": "1h"}`
 		for _, step := range [][]string{
-			{"schedule"}, {"list"}, {"schedules"}, {"resend"},
-			{"move", "p:1", "--delay", "2h"}, {"move", "--prefix", "p:", "--by", "1h", "--yes"},
-			{"cancel", "p:1", "--yes"}, {"cancel", "--prefix", "p:", "--yes"},
-			{"pause", "nightly"}, {"resume", "nightly"}, {"run", "nightly", "--yes"}, {"end", "nightly", "--yes"},
+			{"schedule"},
+			{"list"},
+			{"schedules"},
+			{"resend"},
+			{"move", "p:1", "--delay", "2h"},
+			{"move", "--prefix", "p:", "--by", "1h", "--yes"},
+			{"cancel", "p:1", "--yes"},
+			{"cancel", "--prefix", "p:", "--yes"},
+			{"pause", "nightly"},
+			{"resume", "nightly"},
+			{"run", "nightly", "--yes"},
+			{"end", "nightly", "--yes"},
 		} {
 			arguments := append([]string{step[0], "--exchange", "tracking", routingKey}, step[1:]...)
 			r := commandWith(t, lines, s.line(arguments...)...)

@@ -26,7 +26,7 @@ func exportTimers(ctx context.Context, flags *ladderFlags, stdio streams, filter
 	err := flags.withTimers(ctx, func(_ context.Context, timers *timer.Timers, conn *pgx.Conn) error {
 		silence := time.AfterFunc(flags.Timeout, func() { cancel(deadline.Error(flags.Timeout)) })
 		defer silence.Stop()
-		err := inside.Of(timers).Export(untilSilence, timers, conn, filter, func(e timer.DueEntry) error { //nolint:contextcheck // see above
+		err := inside.Of(timers).Export(untilSilence, timers, conn, filter, func(e timer.DueEntry) error {
 			silence.Stop()
 			defer silence.Reset(flags.Timeout)
 			count++
