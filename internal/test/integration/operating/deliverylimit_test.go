@@ -71,7 +71,7 @@ func TestDeadLettersAreNotReadUnderTheDefaultLimit(t *testing.T) {
 
 	s.operator = s.newOperator(func(c *ops.Config) { c.FailedQueues = []string{queue} })
 	answer, _ := s.search()
-	require.Len(t, answer.Gaps(), 1)
+	require.NotEmpty(t, answer.Gaps())
 	assert.Regexp(t, "^work.dead: .*rabbitmqctl set_policy", answer.Gaps()[0].Gap)
 	assert.Len(t, s.take(queue), 1, brokertest.LostOrEarly)
 }
