@@ -41,10 +41,7 @@ func (o *Operator) checkReadable(ctx context.Context, conn *session.Session, que
 		return nil, 0, err
 	}
 	_ = snapshot.ReadPolicies(ctx, &o.client, s) // on failure, q's effective policy definition is used
-	if version.Before(s.Broker.Version, 4, 3, 0) {
-		return deliveryLimitOf(s, q), 0, ctx.Err()
-	}
-	if !s.DelaysRequeues(q) {
+	if version.Before(s.Broker.Version, 4, 3, 0) || !s.DelaysRequeues(q) {
 		return deliveryLimitOf(s, q), int(optional.OrZero(q.Delayed)), ctx.Err()
 	}
 	advice := `override its argument with a policy that sets this key to "disabled"`
