@@ -83,6 +83,17 @@ var visits = []visit{
 		"Replay":            {sends: "POST /messages"},
 		"Drop this message": {sends: "POST /messages"},
 	}},
+	{name: "expired messages", path: "messages?queue=billing.failed", buttons: map[string]button{
+		"Search":                       {sends: "GET /messages"},
+		"Download CSV":                 {sends: "GET /messages.csv"},
+		"Replay…":                      {sends: "GET /confirm"},
+		"Replay selected":              {sends: "POST /messages"},
+		"Drop selected…":               {sends: "POST /messages"},
+		"Replay all…":                  {sends: "GET /confirm"},
+		"Drop all…":                    {sends: "GET /confirm"},
+		"Replay without the deadline…": {sends: "GET /confirm"},
+		"Drop this message":            {sends: "POST /messages"},
+	}},
 	{name: "parked messages", path: "messages?queue=ladder.3x1m.parking", buttons: map[string]button{
 		"Search":            {sends: "GET /messages"},
 		"Download CSV":      {sends: "GET /messages.csv"},
@@ -99,6 +110,11 @@ var visits = []visit{
 		"Replay…":                  {sends: "GET /confirm"},
 		"Drop…":                    {sends: "GET /confirm"},
 		"Replay corrected message": {sends: "POST /message"},
+	}},
+	{name: "expired message", path: "message?queue=billing.failed&search=too-late", buttons: map[string]button{
+		"Replay without the deadline…": {sends: "GET /confirm"},
+		"Drop…":                        {sends: "GET /confirm"},
+		"Replay corrected message":     {sends: "POST /message"},
 	}},
 	{name: "routable message", path: "message?queue=ladder.3x1m.parking&search=invoice-17", buttons: map[string]button{
 		"Replay…": {sends: "GET /confirm"},
@@ -231,6 +247,10 @@ func newSiteWithAllButtons(t *testing.T) *site {
 	require.NoError(t, s.operator.Declare(testwait.Context(t), billing))
 	require.NoError(t, s.operator.Pause(testwait.Context(t), billing.Queue))
 	s.store(queue, 1, func(_ int, m *amqp.Publishing) { m.Body = []byte("welcome-ann") })
+	s.store(billing.Queue, 1, func(_ int, m *amqp.Publishing) {
+		m.Headers[ladder.HeaderDeadline] = christmas.UnixMilli()
+		m.Body = []byte("too-late")
+	})
 	s.noteRetry(queue, "disk full")
 
 	// A waiting message that is older than the broker's start brings the button Realign.
