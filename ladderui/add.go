@@ -105,7 +105,9 @@ func parseTimerLines(form url.Values) (all []timer.Timer, lines []int, err error
 		return nil, nil, err
 	}
 	now := time.Now().In(zone)
-	err = timerlines.Read([]byte(form.Get("lines")), form.Get("destination"), now, form.Has("keep"), func(t timerlines.Timer) error {
+	input := []byte(form.Get("lines"))
+	ifAbsent := form.Has("keep")
+	err = timerlines.Read(input, form.Get("destination"), now, ifAbsent, func(t timerlines.Timer) error {
 		if t.IsExported() {
 			return errors.New("this page would give the message a new ID: import an export with `ladder timers schedule`")
 		}
@@ -119,7 +121,7 @@ func parseTimerLines(form url.Values) (all []timer.Timer, lines []int, err error
 			ContentType: t.ContentType,
 			Headers:     t.Headers,
 			Body:        t.Body,
-			IfAbsent:    form.Has("keep"),
+			IfAbsent:    ifAbsent,
 		})
 		return nil
 	})

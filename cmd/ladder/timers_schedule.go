@@ -118,7 +118,9 @@ func (c *timersScheduleCommand) Run(ctx context.Context, flags *ladderFlags, std
 	if err := checkDeadline(c.Deadline); err != nil {
 		return err
 	}
-	input, err := interruptibly(ctx.Done(), func() (timersInput, error) { return c.read(ctx, stdio.in, flags.invocation.unknownZone) })
+	input, err := interruptibly(ctx.Done(), func() (timersInput, error) {
+		return c.read(ctx, stdio.in, flags.invocation.unknownZone)
+	})
 	if err != nil {
 		return fmt.Errorf("%w: nothing was stored: %w", errUsage, err)
 	}
