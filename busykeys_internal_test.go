@@ -23,8 +23,8 @@ import (
 func (w *recordedWorker) deferMessages(key string, n int, delay time.Duration) {
 	for range n {
 		m := w.Receive(&amqp.Delivery{Acknowledger: new(Delivery).clone().Acknowledger, RoutingKey: "work", Body: []byte(key)}, poison.Suspicion{})
-		m.Key()
-		m.Defer(consume.Lifetimes{Sending: w.t.Context()}, delay, true)
+		m.Arrival()
+		m.Defer(consume.Lifetimes{Sending: w.t.Context()}, delay, consume.ForKey)
 	}
 }
 
@@ -100,8 +100,8 @@ func TestPauseMakesNoKeyBusy(t *testing.T) {
 	t.Parallel()
 	log, notes := recordBusyKeys(t, func(w *recordedWorker) {
 		m := w.Receive(&amqp.Delivery{Acknowledger: new(Delivery).clone().Acknowledger, RoutingKey: "work"}, poison.Suspicion{})
-		m.Key()
-		m.Defer(consume.Lifetimes{Sending: w.t.Context()}, time.Minute, false)
+		m.Arrival()
+		m.Defer(consume.Lifetimes{Sending: w.t.Context()}, time.Minute, consume.ForPause)
 		require.Contains(t, w.republished, wire.HeaderDeferred)
 		time.Sleep(time.Minute)
 	})

@@ -40,6 +40,7 @@ func TestConsumerConfigRefuses(t *testing.T) {
 		"a negative handler timeout": {ladder.ConsumerConfig{Connection: connectionTo(url), Queue: "q", HandlerTimeout: -1}, "HandlerTimeout"},
 		"a negative age":             {ladder.ConsumerConfig{Connection: connectionTo(url), Queue: "q", MaxAge: -1}, "MaxAge -1ns"},
 		"a negative rate":            {ladder.ConsumerConfig{Connection: connectionTo(url), Queue: "q", RateLimit: ladder.Rate{Messages: -1}}, "RateLimit.Messages -1"},
+		"a limit without keys":       {ladder.ConsumerConfig{Connection: connectionTo(url), Queue: "q", KeyLimit: func(string) ladder.Limit { return ladder.Limit{} }}, "KeyLimit needs a Key"},
 		"a rate without a unit":      {ladder.ConsumerConfig{Connection: connectionTo(url), Queue: "q", RateLimit: ladder.Rate{Messages: 1, Per: 60}}, "RateLimit.Per 60ns"},
 		"a negative timeout":         {ladder.ConsumerConfig{Connection: connectionTo(url), Queue: "q", ShutdownTimeout: -1}, "ShutdownTimeout"},
 		"a bad destination":          {ladder.ConsumerConfig{Connection: connectionTo(url), Queue: "q", Destinations: []string{"a.*"}}, "Destinations"},

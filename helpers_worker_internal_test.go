@@ -81,7 +81,7 @@ func (r *deliveryTrial) handle(raw amqp.Delivery) {
 
 func (r *deliveryTrial) deferForKey(raw amqp.Delivery) {
 	raw.Acknowledger = &r.settled
-	r.worker.Receive(&raw, poison.Suspicion{}).Defer(r.lifetimes(), time.Minute, true)
+	r.worker.Receive(&raw, poison.Suspicion{}).Defer(r.lifetimes(), time.Minute, consume.ForKey)
 	r.requireAcknowledged()
 }
 

@@ -47,8 +47,8 @@ func (m *latenessTrial) arrive(headers amqp.Table) {
 // deferFor defers the message, and waits until it is back.
 func (m *latenessTrial) deferFor(delay time.Duration) {
 	received := m.Receive(&m.message, poison.Suspicion{})
-	received.Key()
-	received.Defer(consume.Lifetimes{Sending: m.t.Context()}, delay, true)
+	received.Arrival()
+	received.Defer(consume.Lifetimes{Sending: m.t.Context()}, delay, consume.ForKey)
 	m.arrive(m.republished)
 	time.Sleep(delay)
 }

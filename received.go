@@ -32,7 +32,7 @@ type receivedMessage struct {
 	suspicion poison.Suspicion
 	key       string // the result of ConsumerConfig.Key, in compact form
 	hasKey    bool   // ConsumerConfig.Key was called, and has returned
-	keyErr    error  // the panic of ConsumerConfig.Key
+	keyErr    error  // the failure of ConsumerConfig.Key or KeyLimit
 
 	slack time.Duration // by how much slack has lengthened the last delay
 }
@@ -123,25 +123,39 @@ func hasFailedBefore(d *Delivery, raw *amqp.Delivery) bool {
 	return wasStored || slices.ContainsFunc(d.Deaths, func(death Death) bool { return FailedQueue(death.Queue) == d.Queue })
 }
 
-// Key calls ConsumerConfig.Key.
-func (r *receivedMessage) Key() (key string, deferredUntil time.Time) {
-	w, d := r.worker, r.delivery
-	if w.checkReadable(r.raw.Headers) == nil {
-		call := Recover(func(_ context.Context, d *Delivery) error {
-			key = w.config.Key(d)
-			return nil
-		})
-		if err := call(context.Background(), new(d.forHandler())); err != nil {
-			r.keyErr = fmt.Errorf("ConsumerConfig.Key: %w", err)
-		}
+// Arrival calls ConsumerConfig.Key and ConsumerConfig.KeyLimit.
+func (r *receivedMessage) Arrival() gate.Arrival {
+	var a gate.Arrival
+	if r.worker.checkReadable(r.raw.Headers) == nil {
+		a.Limit, r.keyErr = r.readKey()
+	}
+	a.Key = r.key
+	if r.past.deferred {
+		a.DeferredUntil = r.delivery.NotBefore
+	}
+	return a
+}
+
+// readKey sets the message's customer key, and returns that key's limit.
+func (r *receivedMessage) readKey() (gate.Limit, error) {
+	config := &r.worker.config
+	var limit gate.Limit
+	call := Recover(func(_ context.Context, d *Delivery) (err error) {
+		key := config.Key(d)
 		// Clone the customer key, because it may be part of a large string.
 		r.key = strings.Clone(wire.CompactKey(key))
-		r.hasKey = r.keyErr == nil
+		r.hasKey = true
+		limit, err = limitOf(config.KeyLimit, key)
+		return err
+	})
+	switch err := call(context.Background(), new(r.delivery.forHandler())); {
+	case err == nil:
+		return limit, nil
+	case r.hasKey:
+		return limit, fmt.Errorf("ConsumerConfig.KeyLimit: %w", err)
+	default:
+		return limit, fmt.Errorf("ConsumerConfig.Key: %w", err)
 	}
-	if r.past.deferred {
-		deferredUntil = d.NotBefore
-	}
-	return r.key, deferredUntil
 }
 
 // Handle calls the user's handler, unless check refuses the message or it yields its probe.
@@ -155,16 +169,16 @@ func (r *receivedMessage) Handle(lifetimes consume.Lifetimes, permit gate.Permit
 	permit.Refund()
 	slot.Release()
 	if err == nil { // a second is just enough for the customer key's other messages to overtake
-		err = w.deferMessage(lifetimes, r, time.Second.Truncate(w.ladder.config.Unit), true)
+		err = w.deferMessage(lifetimes, r, time.Second.Truncate(w.ladder.config.Unit), consume.ForKey)
 	}
 	w.refuse(lifetimes, r, err)
 }
 
 // Defer lets the message wait in the ladder.
-func (r *receivedMessage) Defer(lifetimes consume.Lifetimes, delay time.Duration, forKey bool) {
+func (r *receivedMessage) Defer(lifetimes consume.Lifetimes, delay time.Duration, reason consume.DeferReason) {
 	err := r.worker.check(r)
 	if err == nil {
-		err = r.worker.deferMessage(lifetimes, r, delay, forKey)
+		err = r.worker.deferMessage(lifetimes, r, delay, reason)
 	}
 	r.worker.refuse(lifetimes, r, err)
 }

@@ -126,7 +126,7 @@ func (c *deliveryLimiter) add(q *queue, e *entry) {
 // busy.
 func (c *deliveryLimiter) markDeferred(q *queue, e *entry) {
 	if c.draining {
-		c.hint = fmt.Sprintf(" Drain also counts the deferrals of a held key in queue %q: use Advance for a long outage.", q.name)
+		c.hint = fmt.Sprintf(" Drain also counts the deferrals of a held or limited key in queue %q: use Advance for a long wait.", q.name)
 	} else if !e.origin.Run {
 		c.deliveries--
 	}

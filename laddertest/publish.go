@@ -178,8 +178,12 @@ func (b *Broker) accept(exchange, key string, msg amqp.Publishing, consumerQueue
 			record.Destination = destination
 		}
 	}
-	if msg.Headers[wire.HeaderDeferred] == nil {
+	switch {
+	case msg.Headers[wire.HeaderDeferred] == nil:
 		b.published = append(b.published, record)
+	case consumerQueue != nil && consumerQueue.consumer.config.KeyLimit != nil:
+		// A real consumer keeps a message until its key's turn, which can come between two units.
+		m.due = record.NotBefore
 	}
 	b.addWaiting(m)
 	return nil

@@ -106,7 +106,7 @@ func (c *Subscriber) declareAndSubscribe(ctx context.Context, on *session.Sessio
 	}
 	ep = &epoch{session: on, queueInfo: info, traits: newQueueTraits(info, on.Version(), &c.config)}
 	state := c.config.Gate.State()
-	if state.PermitInterval > 0 && !c.WasReady() {
+	if c.peers.isNeeded() && !c.WasReady() {
 		if err := c.peers.checkAccess(setupCtx, on); err != nil {
 			return nil, err
 		}
@@ -183,8 +183,8 @@ func (c *Subscriber) runEpoch(ctx, untilRejoin context.Context, ep *epoch, start
 		return ep.initial, nil
 	case ep.paused:
 		return nil, c.awaitResume(ctx, untilRejoin, ep.session)
-	case c.config.Gate.State().PermitInterval > 0:
-		go c.peers.run(epochCtx, ep.session)
+	case c.peers.isNeeded():
+		go c.peers.run(epochCtx, ep)
 	}
 	return c.dispatchUntilPaused(ctx, untilRejoin, ep)
 }

@@ -26,7 +26,7 @@ func (c *Subscriber) looksAhead(s *subscription) bool {
 	return c.config.ByKey && c.config.Concurrency > 1 && s.prefetch > c.config.Concurrency+1
 }
 
-// nextByKey is like nextInOrder. Meanwhile, it defers messages whose keys are held back or busy.
+// nextByKey is like nextInOrder. Meanwhile, it defers the messages whose keys can't start them soon.
 func (c *Subscriber) nextByKey(ctx context.Context, s *subscription) (*job, gate.Permit, error) {
 	for {
 		if ok, err := c.awaitStart(ctx, s); !ok {
@@ -55,7 +55,7 @@ func (c *Subscriber) awaitStart(ctx context.Context, s *subscription) (ok bool, 
 		case gate.Start:
 			return true, nil
 		case gate.Defer:
-			c.startDeferral(s, step.Message, step.Wait)
+			c.startDeferral(s, step)
 		case gate.Receive:
 			if more, err := c.receiveOrWait(ctx, s, step); !more {
 				return false, err
@@ -81,8 +81,7 @@ func (c *Subscriber) receiveOrWait(ctx context.Context, s *subscription, step ga
 	}
 	j, err := c.next(ctx, s, wake)
 	if j != nil {
-		key, deferredUntil := c.messageOf(j).Key()
-		s.scheduler.Add(key, deferredUntil, j)
+		s.scheduler.Add(c.messageOf(j).Arrival(), j)
 	}
 	if errors.Is(err, errWoken) {
 		return true, nil
@@ -91,9 +90,13 @@ func (c *Subscriber) receiveOrWait(ctx context.Context, s *subscription, step ga
 }
 
 // startDeferral republishes a message in the background. That takes none of the handler slots.
-func (c *Subscriber) startDeferral(s *subscription, j *job, delay time.Duration) {
-	forKey := !s.draining
-	c.settleInBackground(s, j, func() { j.message.Defer(s.contexts, delay, forKey) })
+func (c *Subscriber) startDeferral(s *subscription, step gate.Step[*job]) {
+	reason := reasonOf(step)
+	if s.draining {
+		reason = ForPause
+	}
+	j := step.Message
+	c.settleInBackground(s, j, func() { j.message.Defer(s.contexts, step.Wait, reason) })
 }
 
 // settleInBackground calls settle, which acks or nacks a message without calling its handler.

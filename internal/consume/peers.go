@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -20,19 +21,20 @@ const (
 	// counts that do not include the new consumer.
 	countTTL     = 3 * time.Second
 	countTimeout = 10 * time.Second
-	// A consumer that has been idle for rosterIdleTimeout is no longer counted.
+	// A consumer that has been idle for rosterIdleTimeout stops counting.
 	rosterIdleTimeout = 30 * time.Second
 	rosterExpiry      = 10 * time.Minute
 )
 
-// A peerCounter tells the rate limiter (config.Gate) how many consumers share the queue's rate
-// limit. It counts them in the roster queue, an extra queue that stays empty. Each busy consumer
-// subscribes to the roster queue, and polls its consumer count.
+// A peerCounter tells config.Gate how many consumers share the limits of the queue and of its
+// customer keys. It counts them in the roster queue, an extra queue that stays empty. Each busy
+// consumer subscribes to the roster queue, and polls its consumer count.
 //
 // The consumer count of the real queue would be wrong. A consumer with a low rate unsubscribes
 // between its messages, and a classic queue also counts the standbys of a single active consumer.
 type peerCounter struct {
 	config *Config
+	latest atomic.Pointer[membership]
 
 	mu  sync.Mutex // guards err
 	err error
@@ -45,6 +47,20 @@ type membership struct {
 }
 
 func (m *membership) close() { go func() { _ = m.channel.Close() }() }
+
+func (p *peerCounter) isNeeded() bool {
+	return p.config.LimitsKeys || p.config.Gate.State().PermitInterval > 0
+}
+
+// field names the setting for which the consumers are counted, for errors.
+func (p *peerCounter) field() string {
+	if p.config.LimitsKeys {
+		return "KeyLimit"
+	}
+	return "RateLimit"
+}
+
+func (p *peerCounter) isIdle() bool { return p.config.Gate.IdleTime() >= rosterIdleTimeout }
 
 func (p *peerCounter) rosterQueue() string { return p.config.Names.Roster() }
 
@@ -69,19 +85,30 @@ func (p *peerCounter) wrapError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("ladder: count the consumers that share the RateLimit in queue %s: %w", p.rosterQueue(), session.Explain(err))
+	return fmt.Errorf("ladder: count the consumers that share the %s in queue %s: %w", p.field(), p.rosterQueue(), session.Explain(err))
 }
 
 // run counts the peers whenever the consumer is busy, until ctx ends.
-func (p *peerCounter) run(ctx context.Context, on *session.Session) {
+//
+// A consumer whose keys have limits stays on the roster while it is idle. Otherwise the next message
+// of a key with a concurrency limit would wait until the others have counted the consumer again.
+// But a consumer that may be a standby first waits for a message, or its share would go unused.
+func (p *peerCounter) run(ctx context.Context, ep *epoch) {
 	defer p.setHealthErr(nil)
+	used := p.config.Gate.ShareUsed()
+	select {
+	case <-used: // that was in an earlier epoch
+	default:
+	}
+	staysIdle := p.config.LimitsKeys && !ep.traits.maybeSingleActive
 	for ctx.Err() == nil {
-		if p.config.Gate.IdleTime() >= rosterIdleTimeout {
+		if !staysIdle && p.isIdle() {
 			p.setHealthErr(nil)
-			await.Signal(ctx, p.config.Gate.PermitTaken())
+			await.Signal(ctx, used)
+			staysIdle = p.config.LimitsKeys
 			continue
 		}
-		if err := p.countUntilIdle(ctx, on); err != nil && ctx.Err() == nil && !on.Closed() {
+		if err := p.count(ctx, ep.session, staysIdle); err != nil && ctx.Err() == nil && !ep.session.Closed() {
 			p.setHealthErr(p.wrapError(err))
 		}
 		_ = await.Sleep(ctx, countInterval)
@@ -93,20 +120,21 @@ var (
 	errMembershipEnded  = errors.New("the broker has ended the subscription")
 )
 
-// countUntilIdle subscribes to the roster queue and passes its consumer count to the gate, until
-// this consumer has been idle for rosterIdleTimeout.
-func (p *peerCounter) countUntilIdle(ctx context.Context, on *session.Session) error {
+// count subscribes to the roster queue, and passes its consumer count to the gate while this
+// consumer is busy. When the consumer becomes idle, count returns, unless staysIdle is true.
+func (p *peerCounter) count(ctx context.Context, on *session.Session, staysIdle bool) error {
 	m, err := callWithCountTimeout(ctx, func() (*membership, error) { return p.join(on) }, (*membership).close)
 	if err != nil {
 		return err
 	}
 	defer func() {
 		p.config.Gate.EndShare()
-		m.close()
+		p.leave(on, m)
 	}()
+	p.latest.Store(m)
 	counted := time.Now()
 	from := counted.Add(countTTL)
-	for p.config.Gate.IdleTime() < rosterIdleTimeout {
+	for {
 		asked := time.Now()
 		q, err := callWithCountTimeout(ctx, func() (*amqp.Queue, error) {
 			q, err := m.channel.QueueDeclarePassive(p.rosterQueue(), true, false, false, false, nil)
@@ -125,11 +153,32 @@ func (p *peerCounter) countUntilIdle(ctx context.Context, on *session.Session) e
 		case time.Since(counted) > countTTL: // a queue that is slow or has no leader reports 0 consumers
 			p.setHealthErr(p.wrapError(errCountUnavailable))
 		}
-		if err := m.wait(ctx, countInterval); err != nil {
+		if err := m.wait(ctx, time.After(countInterval), nil); err != nil {
 			return err
 		}
+		if !p.isIdle() {
+			continue
+		}
+		if !staysIdle {
+			return nil
+		}
+		p.setHealthErr(nil)
+		if err := m.wait(ctx, nil, p.config.Gate.ShareUsed()); err != nil {
+			return err
+		}
+		counted = time.Now()
 	}
-	return nil
+}
+
+// leave ends a membership in the background. During a shutdown or a pause, handlers can still be
+// using the consumer's share of a key's concurrency, so the others must keep counting it.
+func (p *peerCounter) leave(on *session.Session, m *membership) {
+	go func() {
+		for p.config.Gate.RunsLimitedHandlers() && p.latest.Load() == m && !on.Closed() {
+			time.Sleep(quietPeriod)
+		}
+		m.close()
+	}()
 }
 
 func (p *peerCounter) join(on *session.Session) (*membership, error) {
@@ -157,15 +206,17 @@ func callWithCountTimeout[T any](ctx context.Context, call func() (*T, error), d
 	return value, err
 }
 
-// wait sleeps for d, and drops any messages that arrive from the roster queue.
-func (m *membership) wait(ctx context.Context, d time.Duration) error {
-	for over := time.After(d); ; {
+// wait waits for one of two channels, and drops any messages that arrive from the roster queue.
+func (m *membership) wait(ctx context.Context, over <-chan time.Time, wake <-chan struct{}) error {
+	for {
 		select {
 		case _, open := <-m.deliveries:
 			if !open {
 				return errMembershipEnded
 			}
 		case <-over:
+			return nil
+		case <-wake:
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
@@ -179,7 +230,7 @@ func (p *peerCounter) setHealthErr(err error) {
 	p.err = err
 	p.mu.Unlock()
 	if isFirst {
-		p.config.Logger.Warn("ladder: consumer does not know its share of the RateLimit, and waits until it does",
+		p.config.Logger.Warn("ladder: consumer does not know its share of the "+p.field()+", and waits until it does",
 			p.config.Hints.Attributes(err, "queue", p.config.Queue, "error", err)...)
 	}
 }

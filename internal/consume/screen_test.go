@@ -48,8 +48,8 @@ func (m screenedMessage) record(fate string) {
 	m.fates[m.raw.MessageId] = fmt.Sprintf("%s after %v", fate, time.Since(m.began).Truncate(time.Second))
 }
 
-func (m screenedMessage) Key() (string, time.Time) {
-	return strconv.FormatUint(m.raw.DeliveryTag, 10), time.Time{}
+func (m screenedMessage) Arrival() gate.Arrival {
+	return gate.Arrival{Key: strconv.FormatUint(m.raw.DeliveryTag, 10)}
 }
 
 func (m screenedMessage) Handle(Lifetimes, gate.Permit, *Slot) {

@@ -147,7 +147,7 @@ func TestHangingProbesOfAKeyLeaveAHandlerForOtherProbes(t *testing.T) {
 		defer g.Stop()
 		start := func(key string) Permit {
 			s := NewScheduler[int](g, 1)
-			s.Add(key, time.Time{}, 0)
+			s.Add(Arrival{Key: key}, 0)
 			_, permit := s.Start(take(t, g))
 			return permit
 		}

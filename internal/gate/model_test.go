@@ -20,6 +20,7 @@ type model struct {
 	random                *rand.Rand
 	// call returns how long a handler takes, and its error. Only errDown means unavailable.
 	call           func(key string) (time.Duration, error)
+	limit          func(key string) Limit // or nil
 	bystanderCall  time.Duration
 	ladderLateness time.Duration
 
@@ -104,10 +105,24 @@ func (m *model) addReplica() {
 // limitRate shares a rate limit among the present replicas, and gives their messages a maximum age.
 func (m *model) limitRate(interval, maxAge time.Duration) {
 	for _, r := range m.replicas {
-		r.gate.config.Interval = interval
 		r.gate.config.MaxAge = maxAge
-		r.gate.limiter = newRateLimiter(interval, true)
+		r.gate.interval = interval
+		r.gate.share.alone = true
 		r.gate.SetShare(len(m.replicas), time.Time{}, time.Time{})
+	}
+}
+
+// limitKeys gives the keys limits, and lets the replicas count each other.
+func (m *model) limitKeys(limit func(key string) Limit) {
+	m.limit = limit
+	m.countReplicas()
+}
+
+// countReplicas tells each replica how many there are.
+func (m *model) countReplicas() {
+	const forever = 1000 * time.Hour
+	for _, r := range m.replicas {
+		r.gate.SetShare(len(m.replicas), m.began, m.began.Add(forever))
 	}
 }
 
@@ -202,12 +217,20 @@ func (m *model) takeSteps(r *replica) (wait time.Duration) {
 			}
 			m.handle(r)
 		case step.Action == Receive && len(r.delivered) > 0:
-			r.scheduler.Add(r.delivered[0].key, r.delivered[0].deferredUntil, r.delivered[0])
+			r.scheduler.Add(m.arrivalOf(r.delivered[0]), r.delivered[0])
 			r.delivered = r.delivered[1:]
 		default:
 			return step.Wait
 		}
 	}
+}
+
+func (m *model) arrivalOf(msg *message) Arrival {
+	a := Arrival{Key: msg.key, DeferredUntil: msg.deferredUntil}
+	if m.limit != nil {
+		a.Limit = m.limit(msg.key)
+	}
+	return a
 }
 
 func (m *model) deferMessage(r *replica, msg *message, delay time.Duration) {

@@ -357,7 +357,7 @@ func TestKeyIsHeldBetweenNextAndStart(t *testing.T) {
 	defer g.Stop()
 	running := start(g, "a", 1)
 	s := NewScheduler[int](g, 10)
-	s.Add("a", time.Time{}, 7)
+	s.Add(Arrival{Key: "a"}, 7)
 	require.Equal(t, Start, s.Next(time.Hour).Action)
 	running[0].ReportUnavailable("1", time.Hour, errDown)
 	_, permit := s.Start(take(t, g))
@@ -369,7 +369,7 @@ func TestKeyIsHeldBetweenNextAndStart(t *testing.T) {
 func start(g *Gate, key string, n int) (running []Permit) {
 	s := NewScheduler[int](g, n)
 	for range n {
-		s.Add(key, time.Time{}, 0)
+		s.Add(Arrival{Key: key}, 0)
 		permit, _ := g.Take()
 		if _, permit = s.Start(permit); permit.Granted() {
 			running = append(running, permit)
@@ -473,7 +473,7 @@ func TestHeldBackKeysAreLimited(t *testing.T) {
 	require.Empty(t, released)
 
 	s := NewScheduler[int](g, 10)
-	s.Add("has a backlog", time.Time{}, 0)
+	s.Add(Arrival{Key: "has a backlog"}, 0)
 	require.Equal(t, Defer, s.Next(time.Second).Action)
 	holdBack("new")
 	require.Len(t, released, 1)
@@ -496,7 +496,7 @@ func TestHeldBackKeysAreLimited(t *testing.T) {
 func TestDrainingSchedulerDefersAllMessages(t *testing.T) {
 	t.Parallel()
 	s := NewScheduler[int](newKeyedGate(10), 10)
-	s.Add("idle", time.Time{}, 7)
+	s.Add(Arrival{Key: "idle"}, 7)
 	step := s.Next(0)
 	assert.Equal(t, 7, step.Message)
 	assert.Equal(t, Defer, step.Action)
@@ -516,7 +516,7 @@ func TestProbesWaitForTheLimitOnDeferrals(t *testing.T) {
 		time.Sleep(time.Minute)
 		s := NewScheduler[int](g, 10)
 		for range deferralBurst {
-			s.Add("other", time.Time{}, 0)
+			s.Add(Arrival{Key: "other"}, 0)
 			require.Equal(t, Defer, s.Next(0).Action)
 		}
 

@@ -35,7 +35,7 @@ func (g *Gate) probeGap(b *breaker, now time.Time) time.Duration {
 		return 0
 	}
 	longest := g.longestProbeGap(now.Sub(b.trippedAt))
-	interval := min(g.limiter.permitInterval(), longest) // a slow rate could overflow the product
+	interval := min(g.permitInterval(), longest) // a slow rate could overflow the product
 	gap := interval * permitsPerProbe * time.Duration(g.holds)
 	return min(gap, longest)
 }

@@ -42,7 +42,7 @@ func testSpacing(t *testing.T, interval time.Duration, test func(s *spacingTest)
 
 func (s *spacingTest) start(key string) Permit {
 	scheduler := NewScheduler[int](s.gate, 1)
-	scheduler.Add(key, time.Time{}, 0)
+	scheduler.Add(Arrival{Key: key}, 0)
 	_, permit := scheduler.Start(Permit{gate: s.gate})
 	require.True(s, permit.Granted(), "the key %q must wait", key)
 	return permit
@@ -246,7 +246,7 @@ func TestHoldShowsTheFailureThatStartedTheGap(t *testing.T) {
 func (s *spacingTest) longestStayAfterProbe() (longest time.Duration) {
 	scheduler := NewScheduler[int](s.gate, 1)
 	for range 100 {
-		scheduler.Add("down", time.Time{}, 0)
+		scheduler.Add(Arrival{Key: "down"}, 0)
 		step := scheduler.Next(time.Second)
 		require.Equal(s, Defer, step.Action)
 		longest = max(longest, step.Wait-time.Until(s.extended.NextProbe))
