@@ -125,7 +125,7 @@ func hasFailedBefore(d *Delivery, raw *amqp.Delivery) bool {
 
 // Arrival calls ConsumerConfig.Key and ConsumerConfig.KeyLimit.
 func (r *receivedMessage) Arrival() gate.Arrival {
-	var a gate.Arrival
+	a := gate.Arrival{Hurried: wire.IsHurried(r.raw.Headers)}
 	if r.worker.checkReadable(r.raw.Headers) == nil {
 		a.Limit, r.keyErr = r.readKey()
 	}

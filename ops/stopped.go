@@ -32,7 +32,8 @@ func (o *Operator) ScanStopped(ctx context.Context, f func(Delayed) (more bool),
 
 // A ReplayStoppedConfig configures [Operator.ReplayStopped].
 type ReplayStoppedConfig struct {
-	// Now makes the messages due at once. By default, they keep their due times.
+	// Now makes the messages due at once. By default, they keep their due times. If a consumer holds
+	// back a message's customer key, it uses the message as a probe at once.
 	Now bool
 	// To sends the messages to this destination. A retry then begins again at attempt 1, unless To
 	// is a [ladder.Ladder.RetryDestination]. By default, each message goes where it was going.
@@ -99,6 +100,9 @@ func (r stoppedReplay) prepare(raw amqp.Delivery) (*replayMessage, error) {
 	}
 	if entry.IsRetry(destination) {
 		d.Headers[ladder.HeaderDestination] = d.Destination
+	}
+	if r.config.Now {
+		wire.SetHurried(d.Headers)
 	}
 	note, due := r.from.newStoppedNote(&shown)
 	m := &replayMessage{

@@ -45,6 +45,7 @@ type breaker struct {
 	firstProbeID   uint64    // of this trip, or 0
 	runningProbeID uint64    // the latest probe, or 0 if that has ended
 	probeStartedAt time.Time // of the latest probe
+	hurriedAt      time.Time // when a message last arrived that an operator has hurried
 
 	lastProbed [2]string // the message IDs of the last two failed probes
 	downUntil  time.Time // the end of the outage, according to the dependency's Retry-After
@@ -125,6 +126,21 @@ func (b *breaker) recordFailure(now time.Time, probe bool, id string, wait, free
 	}
 	b.delayProbe(now.Add(min(wait, maxRetryAfter)), cause)
 	return counts
+}
+
+// hurry brings the next probe forward, because an operator expects that the dependency is back. If
+// the operator is wrong, the hurried messages still make at most one probe in minProbeInterval.
+func (b *breaker) hurry(now time.Time) {
+	if !b.tripped() {
+		return
+	}
+	b.hurriedAt = now
+	if soonest := b.probeStartedAt.Add(minProbeInterval); soonest.Before(b.nextProbeAt) {
+		b.nextProbeAt = soonest
+	}
+	if b.nextProbeAt.Before(now) {
+		b.nextProbeAt = now
+	}
 }
 
 // delayProbe puts off the next probe until the given time, unless the probe is due even later.

@@ -46,7 +46,7 @@ type replica struct {
 
 type message struct {
 	key                 string
-	bystander           bool
+	bystander, hurried  bool
 	sent, deferredUntil time.Time
 }
 
@@ -226,7 +226,7 @@ func (m *model) takeSteps(r *replica) (wait time.Duration) {
 }
 
 func (m *model) arrivalOf(msg *message) Arrival {
-	a := Arrival{Key: msg.key, DeferredUntil: msg.deferredUntil}
+	a := Arrival{Key: msg.key, DeferredUntil: msg.deferredUntil, Hurried: msg.hurried}
 	if m.limit != nil {
 		a.Limit = m.limit(msg.key)
 	}
@@ -241,6 +241,7 @@ func (m *model) deferMessage(r *replica, msg *message, delay time.Duration) {
 func (m *model) republish(r *replica, msg *message, delay time.Duration) {
 	const confirmTime = 10 * time.Millisecond
 	msg.deferredUntil = time.Now().Add(delay)
+	msg.hurried = false
 	m.after(confirmTime, func() { r.unacked-- })
 	m.after((delay+time.Second-1).Truncate(time.Second)+m.ladderLateness, func() { m.queue = append(m.queue, msg) })
 }
