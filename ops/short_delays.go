@@ -11,8 +11,8 @@ import (
 
 // ShortDelays says where new messages with a delay of up to [ladder.Config].MaxHoldingDelay wait,
 // as far as the broker and the operator's own ladder show it. A publisher still uses the levels if
-// its own test of the broker fails, for example because of its permissions or its clock, or because
-// the broker has disabled classic queues.
+// its own settings turn holding off, or if its test of the broker fails. The causes include its
+// permissions, its clock, a limit of queues for the whole cluster, and a ban on classic queues.
 type ShortDelays struct {
 	// Path is [PathHolding] or [PathLevels], or "" if the reason is [HoldingUnseen].
 	Path   Path          `json:"path"`
