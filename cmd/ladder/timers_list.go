@@ -41,6 +41,9 @@ func (timersListCommand) Help() string {
 	return `Timers are sorted by key. With --since or --until they are sorted by due time, and the command also prints their total. CSV is always sorted by
 due time. Unlike in other commands, a duration counts from now into the future: write "2h ago" for the past.
 
+For a timer that goes to an exchange, JSON and CSV have the fields "exchange" and "routing_key". The field "destination" combines
+both, and commands accept it without --exchange.
+
 Examples:
   ladder timers list --until 24h
   ladder timers list reminders --since 2026-12-24 --until 2026-12-24 -o csv > due.csv
