@@ -9,6 +9,9 @@
 //
 // A dying process can still receive other suspects, whose counts then rise too. A copy therefore
 // starts without a count, and a suspect fails only if several processes in a row have kept it.
+//
+// A message causes more crashes before it fails if connections are lost meanwhile. Before RabbitMQ
+// 4.3, it also does if a replica holds back or waits for its RateLimit.
 package poison
 
 import (
