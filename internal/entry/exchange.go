@@ -39,6 +39,10 @@ func (n Names) Fork() string { return "~" + n.Ladder + ".exchange-fork." + n.Exc
 func (n Names) Link() string { return n.Ladder + ".exchange-link." + n.Exchange() }
 
 // Sink names the queue that accepts a copy of each due message, and discards it.
+//
+// An exchange has only one sink, although a deleted subscriber can then block its entry queue. The
+// broker releases such a message only when a queue confirms it for the first time, so each release
+// needs a queue with a new name.
 func (n Names) Sink() string { return n.Ladder + ".exchange-sink." + n.Exchange() }
 
 // ExchangeAddress returns the destination that leads to an exchange's entry queue in any ladder.

@@ -9,6 +9,10 @@ import (
 
 // This file defines all objects between a ladder's delivery exchange and the users' queues and
 // exchanges. Package entry names them.
+//
+// Declarations, renewals, inspections, exports and the cleaning derive from these lists. A new
+// object also needs a name that [entry.Owner] recognizes, and a place in the order of deletions in
+// ops/internal/change.
 
 // A Ladder has what the routes need to know about a ladder.
 type Ladder struct {
@@ -59,7 +63,9 @@ func (t Target) Entry() Objects {
 	}
 }
 
-// EntryQueue returns the queue's own entry queue.
+// EntryQueue returns the queue's own entry queue. The queue never keeps a retry until it is due,
+// although RabbitMQ 4.4 could. Its TTL of 0 overrides Expiration, so a clock that is behind would
+// make the message early.
 func (t Target) EntryQueue() Queue { return Queue{Name: t.Names.Queue()} }
 
 // EntryKey returns the binding key of the retries that pass through the entry queue.
@@ -95,7 +101,9 @@ func (t Target) Input() Objects {
 	}
 }
 
-// Splitter returns the queue's splitter.
+// Splitter returns the queue's splitter. It is a direct exchange, because a topic exchange costs
+// undelayed messages half as much again of the broker's processor time. The price is that a direct
+// binding can't be replaced without a moment in which both routes deliver.
 func (t Target) Splitter() Exchange {
 	return Exchange{Name: t.Names.Splitter(), Kind: "direct", Alternate: t.Names.Input(), AutoDelete: true}
 }
