@@ -50,7 +50,10 @@ type retriesListCommand struct {
 
 func (retriesListCommand) Help() string {
 	return `Lists the last attempt of each message that waits, with the next retry first. The filters apply to the note of that attempt.
-A retry is overdue if it was due over a minute ago and has no note yet. ` + stopRetriesHelp + `
+A retry is overdue if it was due over a minute ago and has no note yet. If its note was lost, or a consumer without the journal has
+handled it, the row stays until its last note expires, and --since hides it.
+
+` + stopRetriesHelp + `
 
 ` + needsJournalHelp + `
 
