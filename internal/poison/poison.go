@@ -11,7 +11,8 @@
 // starts without a count, and a suspect fails only if several processes in a row have kept it.
 //
 // A message causes more crashes before it fails if connections are lost meanwhile. Before RabbitMQ
-// 4.3, it also does if a replica holds back or waits for its RateLimit.
+// 4.3, it also does if a replica holds back or waits for its RateLimit. On those versions, a tool
+// that takes a message from the queue and puts it back counts as an interruption too.
 package poison
 
 import (
