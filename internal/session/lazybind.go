@@ -16,6 +16,9 @@ import (
 // lets a message wait only for the bindings on its route, and renews the others in the background.
 // With Mnesia, the default before RabbitMQ 4.2, one silent node makes writes hang on all nodes for
 // a minute, while queues work. Messages then rely on the bindings of earlier sessions.
+//
+// A binding is put off but never skipped, because an interrupted declaration leaves some out, and
+// their messages would be parked.
 
 // A LazySetup is a Setup whose bindings can wait if its queues and exchanges exist. A Setup with a
 // prerequisite is never lazy itself, and its messages wait for the prerequisite's bindings.

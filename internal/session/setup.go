@@ -13,6 +13,9 @@ import (
 
 // A Setup declares the exchanges, queues and bindings that some messages need. Setups are used as
 // map keys, so they must be comparable.
+//
+// A session outlives publishers and consumers, and remembers each setup by its value. A setup must
+// therefore be equal for equal settings, or be an [OwnedSetup].
 type Setup interface {
 	SetUp(context.Context, *Session) error
 	// Needs returns the setup that must run first, or nil. Whenever that prerequisite is repeated,

@@ -13,6 +13,9 @@ import (
 // Between the socket and the code that parses or copies a message, a bit of the delivery mode
 // therefore stands for that priority. AMQP has only the modes 1 and 2. Unlike a header, the bit
 // needs no room in the frame, and is not part of anything that is signed, searched or compared.
+//
+// Ladder.parse clears the bit, so show users only parsed messages, and take the 0 from the raw
+// delivery.
 
 const (
 	zeroPriorityBit = 1 << 7
