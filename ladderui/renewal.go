@@ -6,7 +6,12 @@ import (
 )
 
 // This file serves the route "waiting", from which an open page renews itself. The parameter "of"
-// says what the page wants. The route reads no messages.
+// says what the page wants. The route reads no messages. If the page read a queue in the
+// background, its messages would be missing from the numbers of other requests.
+//
+// A renewal is drawn by the code that draws a load, because a list of watched counts always misses
+// something. redraw.js matches elements by their id or data-key, so the items of a list need a key,
+// and a button must have none.
 
 // renewedPages maps a value of "of" to a page that is renewed as a whole. The other pages ask for
 // "menu".

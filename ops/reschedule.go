@@ -25,6 +25,10 @@ import (
 )
 
 // This file takes a pass through the queues. reschedule_modes.go handles the messages in them.
+//
+// A pass republishes each message that it reads, because requeuing can change the order. For the
+// same reason, an interrupted pass finishes its window. A copy is sent only while its original is
+// held, or a dropped message could return.
 
 // A rescheduler republishes waiting messages, each with the rest of its delay.
 type rescheduler struct {

@@ -19,7 +19,9 @@ type Republished struct {
 	// to that exchange, with Delivery.RoutingKey as its routing key.
 	Destination string
 	NotBefore   time.Time // when the message is due; the zero time means now
-	// Margin makes the message wait longer than NotBefore says, without changing its header.
+	// Margin makes the message wait longer than NotBefore says, without changing its header. A
+	// correction for the operator's clock therefore does not add up over several passes, and the
+	// journal can still pair a retry's notes. Only hurrying replaces a valid header.
 	Margin time.Duration
 	// ZeroPriority means that the message came with the priority 0, which Delivery does not show.
 	ZeroPriority bool

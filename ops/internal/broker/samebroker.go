@@ -154,6 +154,8 @@ func (c *Client) tracksOneConnection(ctx context.Context, api *management.Client
 }
 
 // RequireSameBroker succeeds only if the management API provably belongs to the AMQP URL's broker.
+// Only isolating, cleaning and the removal of a ladder or its parking policy need that proof. Other
+// operations run unless [Client.RequireSameCluster] finds proof of the opposite.
 func (c *Client) RequireSameBroker(ctx context.Context) error {
 	var shown bool
 	err := c.withProbeQueue(ctx, func(probe string) (err error) {
