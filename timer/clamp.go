@@ -9,6 +9,8 @@ import (
 // one. Such a time overflows in arithmetic, and Go can't decode it, which would fail the statement
 // for all other rows too. So a statement clamps each stored time that it computes with or returns.
 // Conditions and orders use the bare column, because they need its index.
+//
+// A constraint would need a migration that locks the tables, and that fails if such a row exists.
 
 // The bounds leave room for any zone within the years that JSON allows.
 var (

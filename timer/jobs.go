@@ -13,8 +13,8 @@ import (
 )
 
 // Relays keep the stored schedules equal to their RelayConfig.Jobs. During a deployment, their lists
-// differ, and no relay can tell which list is the newer one. So a stored schedule stays as it is for
-// as long as any relay has exactly that job.
+// differ, and no relay can tell which list is the right one: after a rollback, it is the older one.
+// So a stored schedule stays as it is for as long as any relay has exactly that job.
 //
 // Each relay checks the schedules with its prefix at every jobsInterval. If a schedule is not in its
 // list as it is stored, the relay counts a miss. All relays together count at most one miss in each

@@ -95,9 +95,10 @@ func (t *Timers) tryLockJobs(ctx context.Context, tx pgx.Tx, prefix string) (loc
 	return err == nil, err
 }
 
-// restoreJobsSQL gives the schedules in $1, which were just added, the state that they had when they
-// were deleted. As after Repeat, a run that is due is still sent, and the next span begins where the
-// last one ended. Each state is used only once.
+// restoreJobsSQL gives the schedules in $1, which were just added, the state that they had when
+// they were deleted. As after Repeat, a run that is due is still sent, and the next span begins
+// where the last one ended. Each state is used only once. A trigger has saved it, because a relay's
+// older copy could double a run or undo a pause.
 var restoreJobsSQL = `
 WITH used AS (
     UPDATE ladder.recurring_jobs AS r SET deleted_at = NULL FROM ` + namesSQL("$1") + `

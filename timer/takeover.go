@@ -4,7 +4,8 @@ import "context"
 
 // Other relays take over the work of a relay that is frozen or cut off. They get its committed
 // claims when the leases end (lease.go). They get the rows of its open transaction only when the
-// server has ended that transaction. The settings in this file make the server end it.
+// server has ended that transaction. The settings in this file make the server end it. They are TCP
+// timeouts, because a statement_timeout would also end the claims of a slow but healthy line.
 
 // dropSilentRelaySQL is an expression that makes the server close the connection if the relay is
 // silent for 20 seconds. The settings end with the transaction, because users share the pool.

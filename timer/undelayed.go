@@ -7,9 +7,11 @@ import (
 	"github.com/rabbitladder/ladder/timer/internal/storage"
 )
 
-// A message that is stored without Delay and At is never replaced. The table timers has room for one
-// row with each key, so a newer timer gives the older message another key: storage.OlderKey. The
-// message keeps its row, and with it its place in the order of its transaction.
+// A message that is stored without Delay and At is never replaced. The table timers has room for
+// one row with each key, so a newer timer gives the older message another key: storage.OlderKey.
+// The message keeps its row, and with it its place in the order of its transaction. Moving it to
+// the outbox table would lose that place, and a migration can't change the primary key, because it
+// only adds.
 
 // isIrreplaceableSQL returns the condition that a row must not be replaced. Only undelayed messages
 // have an id of version 8 (see order.go). A key that ends with the id names this one message, so

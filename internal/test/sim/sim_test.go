@@ -1,5 +1,7 @@
 // Package sim runs real publishers and consumers against a fake broker, on the virtual clock of
-// testing/synctest. A seed decides the configuration, the messages and the faults.
+// testing/synctest. A seed decides the configuration, the messages and the faults. Only the socket
+// is replaced, so amqp091-go runs too. assumptions_test.go names a test on a real broker for each
+// assumption of the fake.
 //
 //	go test ./internal/test/sim                         # the default seeds
 //	go test ./internal/test/sim -seeds 3000             # seeds 0 to 2999, and 375 long scenarios
