@@ -20,6 +20,13 @@ import (
 
 // A DB runs statements. It is a [*pgxpool.Pool], a [*pgx.Conn] or a [pgx.Tx]. Use [SQL] for
 // database/sql.
+//
+// If you pass your own type in place of a pool, embed the pool in it. Otherwise the pool is not
+// reset when a failover has left its connections read-only.
+//
+// If the database has an encoding other than UTF-8, give all programs and the command the same
+// client_encoding in their URLs, or leave it out everywhere. Otherwise one program can't find or
+// cancel a timer that another has stored with a key such as "Müller".
 type DB interface {
 	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 }

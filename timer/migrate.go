@@ -163,6 +163,7 @@ func (t *Timers) migration(steps []schemaStep) string {
 //
 // Migrate adds no index to a table that is busy or has over 8 MiB, because that would block the
 // table's writers. `ladder inspect` then prints a statement that builds it without blocking them.
+// Execute that statement as the tables' owner.
 //
 // An upgrade takes effect completely or not at all. If open transactions block it, Migrate retries
 // until ctx ends, and lets other sessions use the tables between attempts. In a transaction, call

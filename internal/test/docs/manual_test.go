@@ -93,7 +93,7 @@ func TestDocumentsUseNamesOfTheCode(t *testing.T) {
 	}
 	goName := regexp.MustCompile("`(?:[a-z]+\\.)?([A-Z][a-z]\\w*(?:\\.[A-Z]\\w*)*)[`({]")
 	foreign := map[string]bool{ // of PostgreSQL, pgx, NServiceBus and watermill-amqp
-		"DateStyle": true, "PrepareConn": true, "TimeSent": true, "DelayInSeconds": true, "GenerateQueueNameTopicNameWithSuffix": true,
+		"DateStyle": true, "TimeSent": true, "DelayInSeconds": true, "GenerateQueueNameTopicNameWithSuffix": true,
 	}
 	documents := files(t, ".md")
 	delete(documents, "CHANGELOG.md") // it also names what has been deleted
