@@ -101,6 +101,9 @@ func (t *Timers) Cancel(ctx context.Context, db DB, destination, key string) (Ve
 // The timer's Deadline does not move. If the timer is due before its deadline, and the new time is
 // not, the timer stays as it is, and the error wraps [ladder.ErrInvalidMessage]. A transaction
 // remains usable after that error. To change both times, call [Timers.Schedule] again.
+//
+// A late timer is still waiting, so Move succeeds. If a time limit must not be extended once it has
+// passed, also check the time in your own tables.
 func (t *Timers) Move(ctx context.Context, db DB, destination, key string, at time.Time) (Verdict, error) {
 	if at.IsZero() {
 		return "", fmt.Errorf("%w: the new time of timer %q is zero", ladder.ErrInvalidMessage, key)

@@ -46,7 +46,10 @@ SELECT count(*) FROM resent`
 // may be empty. The messages keep their MessageId.
 //
 // To correct an unsendable timer, schedule it again with the same key instead. An outbox message is
-// not replaced, so also cancel it by its MessageID, as [Timers.Cancel] describes.
+// not replaced, so also cancel it by its MessageID, as [Timers.Cancel] describes. For a run,
+// correct the schedule and cancel the run.
+//
+// A relay that starts also tries all unsendable timers again.
 func (t *Timers) Resend(ctx context.Context, db DB, destination, prefix string) (int, error) {
 	if err := errors.Join(checkDestination(destination), checkKey(prefix)); err != nil {
 		return 0, err
