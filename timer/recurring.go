@@ -345,7 +345,8 @@ type Synced struct {
 // second may miss schedules that the first has added. Those schedules then stay until the next call.
 //
 // The last call wins, even if it comes from an outdated replica. So put a list that is written in
-// your code into [RelayConfig].Jobs instead.
+// your code into [RelayConfig].Jobs instead. If you move the prefix and the list there and delete
+// the call, the relay takes over the stored schedules unchanged.
 func (t *Timers) SyncSchedules(ctx context.Context, db DB, prefix string, schedules []Recurring) (Synced, error) {
 	records, err := t.checkSync(prefix, schedules)
 	if errors.Is(err, errNoSeparator) && len(schedules) == 0 {
