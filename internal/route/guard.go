@@ -65,8 +65,10 @@ func (p Plan) KeysWithRemoval(guard Bind) []Step {
 	return slices.Insert(steps, end, Step(Unbind(guard)))
 }
 
-// WithoutAutoDelete returns a plan that needs no guard, because it neither declares its
-// auto-delete exchange nor adds bindings from it.
+// WithoutAutoDelete returns a plan that needs no guard, because it neither declares its auto-delete
+// exchange nor adds bindings from it. If a renewal with such a plan restores a destination that was
+// unbound, its messages without a delay pass through the entry queue, which is slower, until the
+// consumer restarts.
 func (p Plan) WithoutAutoDelete() Plan {
 	exchange := p.AutoDeleteExchange()
 	without := func(steps []Step) []Step {
