@@ -11,6 +11,9 @@ import (
 
 // This file is for messages that are exchanged with NServiceBus and Celery. docs/interop.md
 // shows how to share their ladders.
+//
+// Their ladders are shared unchanged. If we added an argument to their queues, the broker would
+// close the channel of every other program that declares them.
 
 // NServiceBusV2 returns the ladder that NServiceBus endpoints share in a virtual host:
 // nsb.v2.delay-level-00 to -27, up to 2^28 - 1 seconds (8.5 years). Use it to exchange delayed

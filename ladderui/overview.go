@@ -19,6 +19,9 @@ const (
 
 // An overviewPage is the upper part of the overview, down to the tiles. It is sent to the browser
 // before the failed and parking queues are scanned.
+//
+// The overview consists of one inspection and of cached totals, so that large backlogs don't slow
+// it down. The inspection has one time budget, because separate timeouts would add up.
 type overviewPage struct {
 	*dashboard
 	Findings findingsPage

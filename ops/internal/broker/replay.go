@@ -24,6 +24,9 @@ type ReplayExchanges struct {
 
 // For returns a fanout exchange that is bound only to the given queue. The first call for a queue
 // declares the exchange. For returns "" if the queue is missing or the user lacks a permission.
+//
+// A replay can't use the default exchange with the message's key as BCC, because that exchange
+// would also deliver to a queue of that name.
 func (e *ReplayExchanges) For(ctx context.Context, sess *session.Session, queue string) (string, error) {
 	if name, known := e.byQueue[queue]; known || !entry.CanLookFor(queue, sess.VHost()) {
 		return name, nil

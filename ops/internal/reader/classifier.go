@@ -16,6 +16,10 @@ import (
 // serves as a check: if old messages are missing, reconsider names the skipped messages that can be
 // old after all. The length can mislead too, because a clock that is ahead looks like a colleague
 // who has removed messages. model_test.go states the cases that remain.
+//
+// No lock keeps operators apart, because it would block an urgent drop, and would not cover a
+// sleeping laptop. A stricter rule here easily harms an operator who is alone, so run "make sim"
+// after a change.
 type classifier struct {
 	began   time.Time
 	length  int  // the queue's length when reading began
