@@ -133,6 +133,10 @@ type Exchange struct {
 	MultiQueue bool
 	// Optional is true if messages have a fallback route. The fallback is used if the broker
 	// refuses a message, or does not confirm it within ten seconds, even during a resource alarm.
+	//
+	// A held message's Expiration starts at the broker, so the message must not arrive late. After
+	// those ten seconds, the socket is therefore reset, and the next connection waits for the end
+	// of the alarm before it writes a message; see alarmCheck.
 	Optional bool
 }
 

@@ -112,6 +112,9 @@ func declareTogether(ch *amqp.Channel, queues []string, roundTrip time.Duration,
 //
 // A refusal can close the channel while calls are still being sent. The session drops their frames,
 // which would otherwise make the broker close the connection.
+//
+// Round trips matter, because an operator's laptop can be 100 ms from the broker. More channels
+// would exceed a user's limits. The checks before a deletion still count each queue singly.
 func Overlap(queues []string, call func(queue string) error) error {
 	waits := make([]func() error, len(queues))
 	for i, name := range queues {
