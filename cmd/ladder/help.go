@@ -32,6 +32,8 @@ set these and the other general flags on the command line, in environment variab
   {"url": ["amqp://user:password@host/vhost"],
    "management-url": "http://user:password@host:15672", "levels": 20}
 
+To work without a configured management API, pass --management-url=. To change timers without the broker, pass --url=.
+
 Keep passwords in the file or in variables. All users of a machine can see the arguments of a command.`
 
 var helpOptions = kong.HelpOptions{Compact: true, FlagsLast: true, WrapUpperBound: 80, ValueFormatter: describeValue}
