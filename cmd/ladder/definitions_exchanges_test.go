@@ -2,10 +2,8 @@ package main
 
 import (
 	"encoding/json"
-	"io"
 	"net/http"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -15,24 +13,11 @@ import (
 func TestExchangeFlagOfDefinitions(t *testing.T) {
 	t.Parallel()
 	h, restored := newEventsHost(t), newEventsHost(t)
-	definitions := func(method, vhost, file string) string {
-		request, err := http.NewRequestWithContext(t.Context(), method, h.broker.ManagementURL()+"/api/definitions/"+vhost, strings.NewReader(file))
-		require.NoError(t, err)
-		request.Header.Set("Content-Type", "application/json")
-		request.Close = true
-		response, err := http.DefaultClient.Do(request)
-		require.NoError(t, err)
-		defer func() { _ = response.Body.Close() }()
-		body, err := io.ReadAll(response.Body)
-		require.NoError(t, err)
-		require.Less(t, response.StatusCode, 300, string(body))
-		return string(body)
-	}
 	file := h.do("definitions --vhost= --exchange shop.events").out
 	assert.NotContains(t, file, `"name": "shop.events"`)
-	definitions(http.MethodPost, h.vhost, file)
-	export := fileForExchanges(t, definitions(http.MethodGet, h.vhost, ""))
-	definitions(http.MethodPost, restored.vhost, h.do("definitions --complete", export).out)
+	h.api(http.MethodPost, "definitions", "", file)
+	export := fileForExchanges(t, h.api(http.MethodGet, "definitions", "", ""))
+	restored.api(http.MethodPost, "definitions", "", h.do("definitions --complete", export).out)
 	for _, host := range []eventsHost{h, restored} {
 		host.do("publish --exchange shop.events order.expired 300ms")
 		host.expect("order.expired", "input")

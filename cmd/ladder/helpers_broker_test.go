@@ -4,7 +4,9 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"io"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -128,6 +130,23 @@ func (h eventsHost) expect(key, body string) {
 		}
 		return found
 	})
+}
+
+// api calls the management API for the virtual host, and returns the answer.
+func (h eventsHost) api(method, kind, rest, body string) string {
+	h.t.Helper()
+	address := h.broker.ManagementURL() + "/api/" + kind + "/" + h.vhost + rest
+	request, err := http.NewRequestWithContext(h.t.Context(), method, address, strings.NewReader(body))
+	require.NoError(h.t, err)
+	request.Header.Set("Content-Type", "application/json")
+	request.Close = true
+	response, err := http.DefaultClient.Do(request)
+	require.NoError(h.t, err)
+	defer func() { _ = response.Body.Close() }()
+	answer, err := io.ReadAll(response.Body)
+	require.NoError(h.t, err)
+	require.Less(h.t, response.StatusCode, 300, string(answer))
+	return string(answer)
 }
 
 // objects returns the names of all exchanges and queues.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/suggest"
 	"github.com/rabbitladder/ladder/ops"
 )
@@ -14,6 +15,7 @@ type permissionsCommand struct {
 	Passive bool     `help:"For a passive publisher or consumer, which declares nothing."`
 	User    string   `help:"Print the rabbitmqctl command for this user." placeholder:"USER"`
 	VHost   string   `help:"The virtual host of --user. Default: that of --url." name:"vhost"`
+	bindingFlag
 	exchangeFlag
 }
 
@@ -22,6 +24,7 @@ func (permissionsCommand) Help() string {
   ladder permissions publisher --passive
   ladder permissions publisher --exchange events
   ladder permissions consumer --queue mailer --user shop
+  ladder permissions consumer --queue mailer --binding 'mailer={"exchange":"events","kind":"topic","key":"order.#"}'
   ladder permissions reader --user support
 
 The rabbitmqctl command replaces all permissions that the user has in the virtual host. An operator's user also needs the tag
@@ -29,6 +32,12 @@ monitoring, for the management API. With --queue, the operator can also declare 
 failed messages. A reader can only read the journal. Add --journal for a consumer that writes to it.
 
 With --exchange, each role but the reader can write to that exchange. A consumer needs that only if its user also publishes there.
+
+` + bindingHelp + `
+
+The queue of a --binding must be a --queue. A consumer or an operator can then bind to that exchange, with any key. If you name
+the kind, the user can also declare and delete the exchange. A passive consumer needs and gets nothing more. If the user has a topic
+permission for the exchange, its read pattern must match the binding key.
 
 If a pattern exceeds the 1,024 bytes that RabbitMQ accepts from 4.2.8 and 4.3.2, the command warns. It still prints the pattern,
 because older versions accept it.`
@@ -59,6 +68,9 @@ func (c *permissionsCommand) Run(flags *ladderFlags, stdio streams) error {
 	if c.Role != "reader" {
 		p = p.WithExchanges(l, exchanges, c.Passive)
 	}
+	if p, err = c.withBindings(l, p); err != nil {
+		return err
+	}
 	switch {
 	case flags.wantsJSON():
 		err = writeJSON(stdio.out, p)
@@ -75,6 +87,27 @@ func (c *permissionsCommand) Run(flags *ladderFlags, stdio streams) error {
 	}
 	warnIfTooLong(stdio, "", p)
 	return err
+}
+
+// withBindings returns p plus the permissions that the role needs for --binding.
+func (c *permissionsCommand) withBindings(l *ladder.Ladder, p ops.Permissions) (ops.Permissions, error) {
+	hasQueues := c.Role == "consumer" || c.Role == "operator"
+	if len(c.Binding) > 0 && !hasQueues {
+		return p, fmt.Errorf("%w: --binding is for a consumer or an operator, not for a %s", errUsage, c.Role)
+	}
+	byQueue, err := c.bindings(c.Queue, "--queue")
+	if err != nil {
+		return p, err
+	}
+	var bindings []ladder.ExchangeBinding
+	for _, queue := range sortedKeys(byQueue) {
+		bindings = append(bindings, byQueue[queue]...)
+	}
+	extended, err := p.WithBindings(l, bindings)
+	if c.Role == "consumer" && c.Passive {
+		return p, err
+	}
+	return extended, err
 }
 
 // printPermissions prints the rabbitmqctl command that sets a user's permissions.
