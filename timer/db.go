@@ -27,6 +27,10 @@ import (
 // If the database has an encoding other than UTF-8, give all programs and the command the same
 // client_encoding in their URLs, or leave it out everywhere. Otherwise one program can't find or
 // cancel a timer that another has stored with a key such as "Müller".
+//
+// With the isolation level REPEATABLE READ or SERIALIZABLE, a call can fail with PostgreSQL's error
+// 40001 if a relay or another replica changes the same rows. Retry the transaction, or the call if
+// you made it without one.
 type DB interface {
 	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 }
