@@ -18,8 +18,6 @@ import (
 	"github.com/rabbitladder/ladder/ladderhttp"
 )
 
-// docs: begin
-
 // check returns the handler's result for an API with conventions of its own.
 func check(response *http.Response, err error) error {
 	if answer, ok := errors.AsType[*ladderhttp.StatusError](err); ok {
@@ -44,8 +42,6 @@ func check(response *http.Response, err error) error {
 	}
 	return nil
 }
-
-// docs: end
 
 func TestConventionsOfAnAPI(t *testing.T) {
 	t.Parallel()

@@ -14,8 +14,6 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
-// docs: begin
-
 func probes(consumer *ladder.Consumer) *http.Server {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, _ *http.Request) {
@@ -25,8 +23,6 @@ func probes(consumer *ladder.Consumer) *http.Server {
 	})
 	return &http.Server{Addr: ":8080", Handler: mux, ReadHeaderTimeout: time.Minute}
 }
-
-// docs: end
 
 func TestReadinessProbe(t *testing.T) {
 	t.Parallel()

@@ -15,8 +15,6 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// docs: begin
-
 // startBilling schedules a run for the first day of each month, at midnight UTC.
 func startBilling(ctx context.Context, timers *timer.Timers, db timer.DB, customer string) error {
 	_, err := timers.Repeat(ctx, db, timer.Recurring{
@@ -30,6 +28,8 @@ func endBilling(ctx context.Context, timers *timer.Timers, db timer.DB, customer
 	_, err := timers.EndRepeat(ctx, db, "invoice", customer)
 	return err
 }
+
+// docs: begin
 
 // invoice charges in advance for each month in a run's span.
 func invoice(charge func(ctx context.Context, customer string, month time.Time) error) ladder.Handler {

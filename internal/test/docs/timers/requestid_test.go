@@ -42,6 +42,8 @@ func (requestObserver) Publishing(ctx context.Context, m ladder.OutgoingMessage)
 	return ctx
 }
 
+// docs: end
+
 // withRequestID puts a message's request ID into the handler's context, and logs failures with it.
 func withRequestID(logger *slog.Logger, next ladder.Handler) ladder.Handler {
 	next = ladder.Recover(next) // so that a panic is logged too
@@ -57,8 +59,6 @@ func withRequestID(logger *slog.Logger, next ladder.Handler) ladder.Handler {
 		return err
 	}
 }
-
-// docs: end
 
 // The message of a request starts a timer, whose handler publishes a follow-up. The relay has no
 // request in its context, and its publisher has the observer too.

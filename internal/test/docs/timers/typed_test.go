@@ -30,6 +30,13 @@ func (d Destination[T]) Publish(ctx context.Context, p *ladder.Publisher, value 
 	return p.PublishDelayed(ctx, string(d), delay, message)
 }
 
+// Handle adds the destination's handler to mux.
+func (d Destination[T]) Handle(mux ladder.Mux, handle func(context.Context, T, *ladder.Delivery) error) {
+	mux[string(d)] = ladder.JSON(handle)
+}
+
+// docs: end
+
 // Schedule stores a timer that sends value. t has the timer's other fields, such as Key and Delay.
 func (d Destination[T]) Schedule(
 	ctx context.Context, timers *timer.Timers, db timer.DB, value T, t timer.Timer,
@@ -43,13 +50,6 @@ func (d Destination[T]) Schedule(
 	t.Body = body
 	return timers.Schedule(ctx, db, t)
 }
-
-// Handle adds the destination's handler to mux.
-func (d Destination[T]) Handle(mux ladder.Mux, handle func(context.Context, T, *ladder.Delivery) error) {
-	mux[string(d)] = ladder.JSON(handle)
-}
-
-// docs: end
 
 type (
 	Order struct{ Number int }
