@@ -63,11 +63,9 @@ func TestAFailingMessageIsLoggedAndReported(t *testing.T) {
 		handle := func(_ context.Context, d *ladder.Delivery) error {
 			err := errors.New("no such mailbox")
 			logger := textLogger(&last)
-			// docs: begin
 			if _, retry := policy.Next(d.Attempt, err); err != nil && !retry {
 				logger.Error("giving up", "attempt", d.Attempt)
 			}
-			// docs: end
 			return err
 		}
 		b.Consume(ladder.ConsumerConfig{Connection: rabbit, Queue: "mailer", Retry: policy}, logCalls(textLogger(&calls), handle))

@@ -14,14 +14,12 @@ import (
 )
 
 func newPublisher(url string) (*ladder.Publisher, error) {
-	// docs: begin
 	l, err := ladder.New(ladder.Config{})
 	if err != nil {
 		return nil, err
 	}
 	rabbit := &ladder.Connection{URLs: []string{url}}
 	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
-	// docs: end
 	return publisher, err
 }
 

@@ -13,15 +13,11 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// docs: begin
-
 // lastDigest is the start time of the customer's last successful digest.
 func canSkip(d *ladder.Delivery, lastDigest time.Time) bool {
 	due, _ := timer.DueTime(d)
 	return timer.Superseded(d) && lastDigest.After(due)
 }
-
-// docs: end
 
 // Three weekly runs wait in the queue. The first is superseded too, but no digest was made yet.
 func TestDigestsAreMadeInASlowQueue(t *testing.T) {
