@@ -138,7 +138,6 @@ func (s *service) run(ctx context.Context, listener net.Listener) (err error) {
 	handler := telemetry.Middleware(s.remind) // the middleware is for traces
 	defer closing(publisher.Close)
 
-	// docs: begin
 	operator, err := ops.New(ops.Config{Ladder: l, Connection: rabbit, ManagementURL: s.managementURL})
 	if err != nil {
 		return err
@@ -148,7 +147,6 @@ func (s *service) run(ctx context.Context, listener net.Listener) (err error) {
 	if err != nil {
 		return err
 	}
-	// docs: end
 	defer closing(func(context.Context) error { return inspection.Close() })
 
 	ended := make(chan error, 1)

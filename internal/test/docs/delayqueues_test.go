@@ -37,13 +37,11 @@ type sendFunc func(delay time.Duration, msg amqp.Publishing) error
 func switchToLadder(ctx context.Context, t *testing.T, s *eventsSite) (sendFunc, error) {
 	t.Helper()
 	l, ch, rabbit := s.ladder, s.ch, fixture.ConnectionTo(s.url)
-	// docs: begin
 	events, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit, Exchange: "events"})
 	if err != nil {
 		return nil, err
 	}
 	queues, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
-	// docs: end
 	t.Cleanup(func() {
 		assert.NoError(t, errors.Join(events.Close(context.WithoutCancel(ctx)), queues.Close(context.WithoutCancel(ctx))))
 	})

@@ -36,7 +36,6 @@ func (r failureReporter) Handled(_ context.Context, e ladder.HandleEvent) {
 
 // docs: end
 
-// docs: begin
 func logCalls(logger *slog.Logger, next ladder.Handler) ladder.Handler {
 	return func(ctx context.Context, d *ladder.Delivery) error {
 		err := next(ctx, d)
@@ -44,8 +43,6 @@ func logCalls(logger *slog.Logger, next ladder.Handler) ladder.Handler {
 		return err
 	}
 }
-
-// docs: end
 
 func textLogger(out io.Writer) *slog.Logger { return slog.New(slog.NewTextHandler(out, nil)) }
 

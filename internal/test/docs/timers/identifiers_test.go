@@ -20,12 +20,10 @@ type order struct{ Number string }
 func bookEvent(pool *pgxpool.Pool, timers *timer.Timers) ladder.Handler {
 	return ladder.JSON(func(ctx context.Context, o order, d *ladder.Delivery) error {
 		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-			// docs: begin
 			id := d.Destination + ":" + o.Number // such as "order.paid:17"
 			if first, err := timers.FirstTime(ctx, tx, d.Queue, id); err != nil || !first {
 				return err
 			}
-			// docs: end
 			_, err := tx.Exec(ctx, `INSERT INTO booked VALUES ($1)`, id)
 			return err
 		})

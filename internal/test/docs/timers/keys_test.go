@@ -28,8 +28,6 @@ func orderPaid(ctx context.Context, timers *timer.Timers, db timer.DB, order str
 	return err
 }
 
-// docs: begin
-
 // edited asks to index a document 30 seconds after its last edit.
 func edited(ctx context.Context, timers *timer.Timers, db timer.DB, document string) error {
 	_, err := timers.Schedule(ctx, db, timer.Timer{
@@ -37,8 +35,6 @@ func edited(ctx context.Context, timers *timer.Timers, db timer.DB, document str
 	})
 	return err
 }
-
-// docs: end
 
 // commented notifies a user in ten minutes, unless a notification is already waiting.
 func commented(ctx context.Context, timers *timer.Timers, db timer.DB, user string) error {

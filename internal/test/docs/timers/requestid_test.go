@@ -19,8 +19,6 @@ import (
 	"github.com/rabbitladder/ladder/timer"
 )
 
-// docs: begin
-
 // requestIDKey is the key under which your HTTP server stores a request's ID in its context.
 type requestIDKey struct{}
 
@@ -41,8 +39,6 @@ func (requestObserver) Publishing(ctx context.Context, m ladder.OutgoingMessage)
 	}
 	return ctx
 }
-
-// docs: end
 
 // withRequestID puts a message's request ID into the handler's context, and logs failures with it.
 func withRequestID(logger *slog.Logger, next ladder.Handler) ladder.Handler {
