@@ -42,7 +42,6 @@ func run(ctx context.Context, url string) error {
 	if err != nil {
 		return err
 	}
-	// docs: begin
 	rabbit := &ladder.Connection{URLs: []string{url}}
 	publisher, err := ladderwatermill.NewPublisher(l, ladder.PublisherConfig{Connection: rabbit})
 	if err != nil {
@@ -59,7 +58,6 @@ func run(ctx context.Context, url string) error {
 	}
 	router.AddMiddleware(ladderwatermill.PassErrors)
 	router.AddConsumerHandler("greet", "welcome", subscriber, greet)
-	// docs: end
 	go func() {
 		<-router.Running()
 		if err := sendLater(publisher); err != nil {

@@ -19,7 +19,6 @@ import (
 // The code and the steps of docs/interop.md, in the order in which they stand there.
 
 func publishToNServiceBus(ctx context.Context, url string) error {
-	// docs: begin
 	l := ladder.NServiceBusV2()
 	publisher, err := ladder.NewPublisher(l, ladder.PublisherConfig{Connection: &ladder.Connection{URLs: []string{url}}})
 	if err != nil {
@@ -30,7 +29,6 @@ func publishToNServiceBus(ctx context.Context, url string) error {
 		return err
 	}
 	return publisher.Close(ctx)
-	// docs: end
 }
 
 func beAnEndpoint(ch *amqp.Channel) error {
