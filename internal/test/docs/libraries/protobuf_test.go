@@ -16,13 +16,13 @@ import (
 	"github.com/rabbitladder/ladder/laddertest"
 )
 
-// docs: begin
-
 // protoMessage is like ladder.JSONMessage, for protobuf.
 func protoMessage(value proto.Message) (amqp.Publishing, error) {
 	body, err := proto.Marshal(value)
 	return amqp.Publishing{ContentType: "application/x-protobuf", Body: body}, err
 }
+
+// docs: begin
 
 // protoHandler is like ladder.JSON, for protobuf. T is a pointer to a generated struct.
 func protoHandler[T proto.Message](handle func(context.Context, T, *ladder.Delivery) error) ladder.Handler {
