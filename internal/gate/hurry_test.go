@@ -57,3 +57,22 @@ func TestHurriedMessagesOfALongOutageAllReturnSoon(t *testing.T) {
 		assert.GreaterOrEqual(t, len(m.waits[false]), 200)
 	})
 }
+
+func TestHurriedBacklogUsesARaisedLimit(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		limit := Limit{Interval: time.Minute}
+		m := newLimitedModel(1, &limit, 100*time.Millisecond)
+		m.send(1000, 1)
+		m.after(2*time.Hour+time.Second, func() {
+			limit = fiveASecond
+			for _, msg := range m.takeDeferred() {
+				msg.hurried = true
+				m.queue = append(m.queue, msg)
+			}
+		})
+		m.run(4 * time.Hour)
+		require.Len(t, m.waits[false], 1000)
+		assert.Less(t, m.lastEnd, 2*time.Hour+200*time.Second)
+	})
+}

@@ -129,7 +129,7 @@ func (g *Gate) forgetIdleKeys() {
 		}
 		delete(g.limitedKeys, k)
 		k.limit = Limit{}
-		k.deferredUntil = time.Time{}
+		k.forgetDeferrals()
 		g.keys.refresh(k)
 	}
 	switch {
@@ -138,6 +138,21 @@ func (g *Gate) forgetIdleKeys() {
 	case !g.stopped:
 		g.forgetTimer.Reset(forgetInterval)
 	}
+}
+
+// startUnderLimit records that a handler starts for a key with a limit. It reports whether that
+// has used the key's rate. Call it before keyTable.start. g.mu must be locked.
+func (g *Gate) startUnderLimit(k *keyState, t turn, now time.Time) (usedRate bool) {
+	// Deferred messages would have kept the key busy, so they were deleted or became too old.
+	wasIdle := k.running == 0 && now.Sub(k.progressAt)-minSpread > 2*min(t.gap, maxWaitStep)
+	if wasIdle {
+		k.forgetDeferrals()
+	}
+	if k.limit.Interval == 0 {
+		return false
+	}
+	k.rate.charge(&g.share, k.limit.Interval)
+	return true
 }
 
 // RunsLimitedHandlers reports whether a handler is running for a key that has a limit on them.

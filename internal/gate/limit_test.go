@@ -269,3 +269,18 @@ func TestRefundReturnsOnlyWhatWasTakenOfAKeysRate(t *testing.T) {
 		assert.False(t, startOrNot(g, limited).Granted())
 	})
 }
+
+// An operator has deleted the deferred messages, or they have become too old.
+func TestNewBurstDoesNotWaitForABacklogThatIsGone(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newLimitedModel(1, &fiveASecond, 100*time.Millisecond)
+		m.send(10_000, 1)
+		m.after(15*time.Minute, func() {
+			m.takeDeferred()
+			m.after(time.Minute, func() { m.send(300, 1) })
+		})
+		m.run(time.Hour)
+		assert.Equal(t, 300, m.startsBetween(firstKey, 16*time.Minute, 17*time.Minute+5*time.Second))
+	})
+}

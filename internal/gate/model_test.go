@@ -6,6 +6,7 @@ import (
 	"container/heap"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -28,6 +29,7 @@ type model struct {
 	events      events
 	lastEventID int
 	queue       []*message
+	inLadder    map[*message]bool
 	turn        int // the replica that gets the next message, if it has room
 
 	waits     map[bool][]time.Duration // until the successful call, by message.bystander
@@ -91,6 +93,7 @@ func newModel(concurrency, prefetch int, call func(key string) (time.Duration, e
 	m := &model{
 		concurrency: concurrency, prefetch: prefetch, random: rand.New(rand.NewPCG(1, 1)),
 		call: call, bystanderCall: 200 * time.Millisecond, began: time.Now(), waits: map[bool][]time.Duration{},
+		inLadder: map[*message]bool{},
 	}
 	m.addReplica()
 	return m
@@ -243,7 +246,20 @@ func (m *model) republish(r *replica, msg *message, delay time.Duration) {
 	msg.deferredUntil = time.Now().Add(delay)
 	msg.hurried = false
 	m.after(confirmTime, func() { r.unacked-- })
-	m.after((delay+time.Second-1).Truncate(time.Second)+m.ladderLateness, func() { m.queue = append(m.queue, msg) })
+	waiting := new(*msg)
+	m.inLadder[waiting] = true
+	m.after((delay+time.Second-1).Truncate(time.Second)+m.ladderLateness, func() {
+		if m.inLadder[waiting] {
+			delete(m.inLadder, waiting)
+			m.queue = append(m.queue, msg)
+		}
+	})
+}
+
+// takeDeferred removes and returns the messages that wait in the ladder, as an operator's stop does.
+func (m *model) takeDeferred() []*message {
+	defer clear(m.inLadder)
+	return slices.Collect(maps.Keys(m.inLadder))
 }
 
 func (m *model) handle(r *replica) {
