@@ -99,6 +99,31 @@ func TestKeyKeepsCustomersApart(t *testing.T) {
 	assert.Equal(t, []string{"7", "8", "b"}, called, "a number has the same key as its text")
 }
 
+func TestKeyLimitSpacesACustomersCalls(t *testing.T) {
+	t.Parallel()
+	config := ladder.ConsumerConfig{Connection: &ladder.Connection{Logger: slog.New(slog.DiscardHandler)}, Queue: "hooks"}
+	config.Key = func(d *ladder.Delivery) string { return d.Type }
+	// docs: begin
+	config.KeyLimit = func(customer string) ladder.Limit {
+		return ladder.Limit{Rate: ladder.Rate{Messages: 5}, Concurrency: 2} // zero means no limit
+	}
+	// docs: end
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	calls := map[string]int{}
+	laddertest.Run(t, l, func(_ *testing.T, b *laddertest.Broker) {
+		b.Consume(config, func(_ context.Context, d *ladder.Delivery) error {
+			calls[d.Type]++
+			return nil
+		})
+		for i := range 200 {
+			b.Enqueue("hooks", amqp.Publishing{Type: fmt.Sprint(i % 2)})
+		}
+		b.Advance(10*time.Second - time.Millisecond)
+	})
+	assert.Equal(t, map[string]int{"0": 50, "1": 50}, calls)
+}
+
 // Each of 300 customers has one message, and the dependency that they share is down for an hour.
 func TestCallsOfKeysThatShareADependency(t *testing.T) {
 	t.Parallel()
