@@ -44,8 +44,8 @@ func (c *Consumer) examine(ctx context.Context, on *session.Session) (info decla
 		mayCreate := !c.examiner.IsForeign() && !c.expectsQueue.Load() // creating it would hide a loss
 		info, err = c.examiner.Examine(ctx, on, mayCreate)
 		if errors.Is(err, declare.ErrQueueGone) && !c.examiner.IsForeign() && c.expectsQueue.Swap(false) {
-			on.Log(ctx, slog.LevelError, "ladder: queue is gone with its messages, and is declared again without its bindings to your own exchanges, "+
-				"which you must restore; "+lossCauses, "queue", c.config.Queue)
+			on.Log(ctx, slog.LevelError, "ladder: queue is gone with its messages, and is declared again; you must restore its bindings "+
+				"to your own exchanges, except those in ConsumerConfig.Bindings; "+lossCauses, "queue", c.config.Queue)
 			on.KnownBindings(c.ladder.prefix).Clear()
 			return c.examine(ctx, on)
 		}
@@ -92,26 +92,43 @@ func (c *Consumer) checkType(ctx context.Context, on *session.Session) (classic 
 	return classic, err
 }
 
-// maxArgumentsBytes keeps a queue's arguments within the smallest possible frame_max, 4 KiB.
+// maxArgumentsBytes keeps the arguments of a queue or a binding within the smallest possible
+// frame_max, 4 KiB.
 const maxArgumentsBytes = 3 << 10
 
 // queueArguments validates the given arguments, and returns a copy with the defaults added.
 func queueArguments(defaultType QueueType, given map[string]any) (amqp.Table, error) {
-	arguments := make(amqp.Table, len(given))
-	var copier table.Copier
-	for key, value := range given {
-		copied, err := copier.Entry(key, value)
-		if err != nil {
-			return nil, invalidConfig("QueueArguments", quote(key), "%w", err)
-		}
-		arguments[key] = copied
+	arguments, err := copyArguments("QueueArguments", given)
+	if err != nil {
+		return nil, err
 	}
 	arguments = declare.WithQueueDefaults(string(defaultType), arguments)
 	if t := arguments["x-queue-type"]; t != string(Classic) && t != string(Quorum) {
 		return nil, invalidConfig("QueueArguments", `"x-queue-type"`, "is %v: must be %q or %q", t, Quorum, Classic)
 	}
-	if size := table.Size(arguments); size > maxArgumentsBytes {
-		return nil, invalidConfig("QueueArguments", fmt.Sprintf("of %d bytes", size), "must have at most %d", maxArgumentsBytes)
+	if err := checkArgumentsSize("QueueArguments", arguments); err != nil {
+		return nil, err
 	}
 	return arguments, nil
+}
+
+// copyArguments returns a deep copy of a field's arguments, or an error if AMQP can't carry them.
+func copyArguments(field string, given map[string]any) (amqp.Table, error) {
+	arguments := make(amqp.Table, len(given))
+	var copier table.Copier
+	for key, value := range given {
+		copied, err := copier.Entry(key, value)
+		if err != nil {
+			return nil, invalidConfig(field, quote(key), "%w", err)
+		}
+		arguments[key] = copied
+	}
+	return arguments, nil
+}
+
+func checkArgumentsSize(field string, arguments amqp.Table) error {
+	if size := table.Size(arguments); size > maxArgumentsBytes {
+		return invalidConfig(field, fmt.Sprintf("of %d bytes", size), "must have at most %d", maxArgumentsBytes)
+	}
+	return nil
 }

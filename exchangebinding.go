@@ -1,14 +1,138 @@
 package ladder
 
-// An ExchangeBinding binds a consumer's queue to one of your exchanges.
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/internal/binder"
+	"github.com/rabbitladder/ladder/internal/declare"
+	"github.com/rabbitladder/ladder/internal/table"
+)
+
+// An ExchangeBinding binds a consumer's queue to one of your exchanges; see ConsumerConfig.Bindings.
+// The consumer's user needs read permission for the exchange.
+//
+// While the exchange is missing, the consumer is unhealthy, but handles its retries and the other
+// messages in its queue. A deleted exchange takes its bindings with it. The consumer normally
+// notices that within 20 seconds. If the exchange is declared again sooner, the consumer restores
+// the bindings within two minutes. The queue misses the messages that are published until then.
+//
+// On RabbitMQ 4.3.6 to 4.3.8, 4.4.0 and 4.4.1, a binding to an auto-delete exchange can damage the
+// virtual host. There, [Consumer.Run] refuses such an exchange with [ErrInvalidConfig]. The consumer
+// can recognize it only with configure permission, and only if its type is not a plugin's.
 type ExchangeBinding struct {
-	// Exchange is the name of the exchange.
+	// Exchange is the name of the exchange, 1 to 255 bytes. It must not belong to a ladder.
 	Exchange string
-	// Kind is the exchange's type, such as "topic". If Kind is set, the consumer declares a missing
-	// exchange, as a durable one. Otherwise it waits for another program to declare the exchange.
+
+	// Kind is the exchange's type: "topic", "direct", "fanout" or "headers". If one of an exchange's
+	// bindings has a Kind, the consumer declares the exchange if it is missing, as a durable one.
+	// That needs configure permission. An existing exchange is used as it is, unless it has another
+	// type. Key would then mean something else, so [Consumer.Run] returns [ErrInvalidConfig].
+	//
+	// Defaults to none: the consumer accepts any type, and waits for another program to declare the
+	// exchange. Leave Kind empty for a plugin's type, and for RabbitMQ's own exchanges, such as
+	// amq.topic.
 	Kind string
-	// Key is the binding key, such as "order.#".
+
+	// Key is the binding key, such as "order.#", of at most 255 bytes. Fanout and headers exchanges
+	// ignore it. On a topic exchange, "#" matches all messages, but the empty key does not.
 	Key string
-	// Arguments are the binding's arguments, which a headers exchange matches.
+
+	// Arguments are the binding's arguments. A headers exchange compares them with a message's
+	// headers. Defaults to none.
 	Arguments map[string]any
+}
+
+// copyBindings validates the given bindings, and returns a deep copy.
+func (l *Ladder) copyBindings(given []ExchangeBinding) ([]ExchangeBinding, error) {
+	bindings := slices.Clone(given)
+	kinds := map[string]string{}
+	for i, b := range bindings {
+		field := fmt.Sprintf("Bindings[%d].", i)
+		if err := l.checkBinding(field, b); err != nil {
+			return nil, err
+		}
+		if b.Kind != "" {
+			if earlier := kinds[b.Exchange]; earlier != "" && earlier != b.Kind {
+				return nil, invalidConfig(field+"Kind", quote(b.Kind), "an earlier binding gives exchange %s the Kind %q", quote(b.Exchange), earlier)
+			}
+			kinds[b.Exchange] = b.Kind
+		}
+		arguments, err := copyArguments(field+"Arguments", b.Arguments)
+		if err != nil {
+			return nil, err
+		}
+		if err := checkArgumentsSize(field+"Arguments", arguments); err != nil {
+			return nil, err
+		}
+		bindings[i].Arguments = arguments
+	}
+	return bindings, nil
+}
+
+// checkBinding checks a binding. The prefix begins the names of its fields in an error.
+func (l *Ladder) checkBinding(prefix string, b ExchangeBinding) error {
+	// The names of some of a ladder's exchanges begin with "~", so that they sort last.
+	hasLaddersName := strings.HasPrefix(strings.TrimPrefix(b.Exchange, "~"), l.prefix+".")
+	mode, hasMode := b.Arguments["x-match"]
+	knownMode := slices.Contains([]any{"all", "any", "all-with-x", "any-with-x"}, mode)
+	switch {
+	case b.Exchange == "" || b.Exchange == "amq.default":
+		return invalidConfig(prefix+"Exchange", quote(b.Exchange), "must name an exchange, because RabbitMQ allows no binding to the default exchange")
+	case len(b.Exchange) > table.MaxShortString:
+		return invalidConfig(prefix+"Exchange", quote(b.Exchange), "must have 1 to %d bytes", table.MaxShortString)
+	case hasLaddersName || l.isLadderObject(b.Exchange):
+		return invalidConfig(prefix+"Exchange", quote(b.Exchange), "must not belong to a ladder, whose messages would bypass the entry queue: use Destinations")
+	case b.Kind != "" && !declare.IsBuiltInKind(b.Kind):
+		return invalidConfig(prefix+"Kind", quote(b.Kind), `must be "topic", "direct", "fanout" or "headers"; for a plugin's type, leave Kind empty and declare the exchange yourself`)
+	case b.Kind != "" && strings.HasPrefix(b.Exchange, "amq."):
+		return invalidConfig(prefix+"Kind", quote(b.Kind), `must be empty for exchange %s, because only RabbitMQ declares names that begin with "amq."`, quote(b.Exchange))
+	case len(b.Key) > table.MaxShortString || !utf8.ValidString(b.Key):
+		return invalidConfig(prefix+"Key", quote(b.Key), "must be valid UTF-8 of at most %d bytes", table.MaxShortString)
+	case hasMode && !knownMode:
+		return invalidConfig(prefix+"Arguments", `"x-match"`, `is %v: must be "all", "any", "all-with-x" or "any-with-x"`, mode)
+	}
+	return checkCharacters(prefix+"Exchange", b.Exchange)
+}
+
+// groupByExchange returns the exchanges of validated bindings, in the order of their first use.
+func groupByExchange(bindings []ExchangeBinding) (exchanges []binder.Exchange) {
+	for _, b := range bindings {
+		i := slices.IndexFunc(exchanges, func(e binder.Exchange) bool { return e.Name == b.Exchange })
+		if i < 0 {
+			i = len(exchanges)
+			exchanges = append(exchanges, binder.Exchange{Name: b.Exchange})
+		}
+		e := &exchanges[i]
+		if b.Kind != "" {
+			e.Kind = b.Kind
+		}
+		e.Bindings = append(e.Bindings, binder.ExchangeBinding{Key: b.Key, Arguments: b.Arguments})
+	}
+	return exchanges
+}
+
+// sources describes the messages that a consumer asks for: its destinations and its bindings.
+func (c ConsumerConfig) sources() []string {
+	sources := slices.Clone(c.Destinations)
+	for _, b := range c.Bindings {
+		source := fmt.Sprintf("%s on exchange %s", b.Key, b.Exchange)
+		if len(b.Arguments) > 0 {
+			source += fmt.Sprint(" with ", b.Arguments)
+		}
+		sources = append(sources, strings.TrimSpace(source))
+	}
+	return sources
+}
+
+// signalReady closes c.ready when the consumer has subscribed and has made its Bindings. It returns
+// then, or when the binder stops.
+func (c *Consumer) signalReady() {
+	running := c.binder.Lifetime()
+	if await.Signal(running, c.subscriber.Ready()) && await.Signal(running, c.binder.ExchangesBound()) {
+		close(c.ready)
+	}
 }

@@ -433,6 +433,7 @@ func TestRefusals(t *testing.T) {
 	for field, config := range map[string]ladder.ConsumerConfig{
 		"Queue":          {Queue: "q"},
 		"Destinations":   {Destinations: []string{"d"}},
+		"Bindings":       {Bindings: []ladder.ExchangeBinding{{Exchange: "shop"}}},
 		"HandlerTimeout": {HandlerTimeout: time.Second},
 		"Retry[0] 60ns":  {Retry: ladder.FixedSteps{60}},
 		"Retry.Max":      {Retry: ladder.ExponentialBackoff{Max: -1}},

@@ -28,14 +28,17 @@ type Config struct {
 	Ladder       Ladder
 	Target       route.Target
 	Destinations []string
-	HasEntries   bool // the ladder has entry queues
-	Classic      bool // the levels wait for no confirms, so no queue can stop them
-	Passive      bool // the consumer declares and binds nothing
+	Exchanges    []Exchange // the user's exchanges; only a consumer binds its queue to them
+	HasEntries   bool       // the ladder has entry queues
+	Classic      bool       // the levels wait for no confirms, so no queue can stop them
+	Passive      bool       // the consumer declares and binds nothing
 
 	Group      *Group // the same for all queues of one Connection; can be nil
 	AsMismatch MismatchFunc
 	Hints      suggest.Program
 	Logger     *slog.Logger
+
+	ErrInvalidConfig error // is wrapped if one of the Exchanges exists, but is unsuitable
 }
 
 // A Binder manages the bindings of one queue.
@@ -52,8 +55,12 @@ type Binder struct {
 	lifetime context.Context
 	stop     context.CancelFunc
 
-	mu    sync.Mutex
-	state state
+	exchangesBound      <-chan struct{}
+	closeExchangesBound func()
+
+	mu        sync.Mutex
+	state     state
+	exchanges []exchangeState // one for each of config.Exchanges
 }
 
 // A state is what a Binder knows about its queue.
@@ -77,6 +84,10 @@ func New(config Config) *Binder {
 		config.Group = new(Group)
 	}
 	lifetime, stop := context.WithCancel(context.Background())
+	exchangesBound := make(chan struct{})
+	if len(config.Exchanges) == 0 {
+		close(exchangesBound)
+	}
 	return &Binder{
 		config:        config,
 		queue:         config.Target,
@@ -86,6 +97,10 @@ func New(config Config) *Binder {
 		renewal:       make(chan struct{}, 1),
 		lifetime:      lifetime,
 		stop:          stop,
+
+		exchangesBound:      exchangesBound,
+		closeExchangesBound: sync.OnceFunc(func() { close(exchangesBound) }),
+		exchanges:           make([]exchangeState, len(config.Exchanges)),
 	}
 }
 

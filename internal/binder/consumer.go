@@ -19,8 +19,9 @@ type StartOptions struct {
 	WasReady    bool          // the consumer has run before
 }
 
-// Start routes the destinations, and the consumer's own retries, to the consumer's queue. For a
-// passive consumer, it only looks for the entry queue.
+// Start routes the destinations, and the consumer's own retries, to the consumer's queue. It then
+// binds the queue to the user's exchanges. For a passive consumer, it only looks for the entry
+// queue.
 //
 // Start does not wait if other routes can't be removed yet. Call Finish next, even if Start fails.
 func (b *Binder) Start(ctx context.Context, on *session.Session, options StartOptions) error {
@@ -41,8 +42,8 @@ func (b *Binder) Start(ctx context.Context, on *session.Session, options StartOp
 	}
 	rebindRefused := options.WasReady && session.Refused(err)
 	if err == nil || rebindRefused || errors.Is(err, ErrOtherRoute) {
-		b.recordResult(err)
-		return nil // better to consume without some bindings than not at all
+		b.recordResult(err) // better to consume without some bindings than not at all
+		return b.startExchanges(ctx, on, options.WasReady)
 	}
 	return err
 }

@@ -88,7 +88,11 @@ func (b *Binder) KeepBound(ctx context.Context, on *session.Session) {
 	leave := b.config.Group.join(b)
 	defer leave()
 	defer on.KnownBindings(b.queue.Ladder.Name).RemoveQueue(b.queue.Name)
-	go b.requestRenewals(ctx, on)
+	exchangeRounds := make(chan roundKind)
+	var exchanges sync.WaitGroup
+	defer exchanges.Wait()
+	exchanges.Go(func() { b.keepExchangesBound(ctx, on, exchangeRounds) })
+	go b.requestRenewals(ctx, on, exchangeRounds)
 	for await.Signal(ctx, b.renewal) {
 		done, err := on.AcquireStartSlot(ctx) // Group.Renew can wake hundreds of consumers
 		if err != nil {
@@ -108,8 +112,8 @@ func (b *Binder) KeepBound(ctx context.Context, on *session.Session) {
 }
 
 // requestRenewals requests a renewal whenever one is due, the last one has failed, or the check of
-// the route fails.
-func (b *Binder) requestRenewals(ctx context.Context, on *session.Session) {
+// the route fails. It passes each round on to keepExchangesBound.
+func (b *Binder) requestRenewals(ctx context.Context, on *session.Session, exchangeRounds chan<- roundKind) {
 	slot := b.config.Group.renewals.Join(b.renewalCalls())
 	defer slot.Leave()
 	if s := b.current(); s.route.HasSplitter() && !s.renewed {
@@ -128,11 +132,17 @@ func (b *Binder) requestRenewals(ctx context.Context, on *session.Session) {
 		}
 		elapsed += round
 		due := elapsed+round > b.renewInterval // the next round would be too late
+		kind := checkRound
 		if due {
 			elapsed = 0
+			kind = renewalRound
 		}
 		if due || b.current().bindFailed || !b.checkRoute(ctx, on) {
 			b.RequestRenewal()
+		}
+		select {
+		case exchangeRounds <- kind:
+		case <-ctx.Done():
 		}
 	}
 }
@@ -173,6 +183,9 @@ func (b *Binder) renewalCalls() int {
 	if len(routed) > 0 {
 		plan := b.queue.Plan(b.current().facts, routed)
 		calls += marks + len(plan.Prepare.Bindings()) + len(slices.Concat(plan.Keys...))
+	}
+	for _, e := range b.config.Exchanges {
+		calls += len(e.Bindings)
 	}
 	return calls
 }

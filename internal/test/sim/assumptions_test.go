@@ -24,6 +24,7 @@ import (
 var assumptions = []struct{ behaviour, test string }{
 	{"declaring an object or a binding again changes nothing", "TestDeclareIsRepeatable"},
 	{"removing a binding that does not exist changes nothing", "TestOnlyShortLivedQueuesUseTheSharedEntry"},
+	{"no exchange is created whose alternate exchange is a number", "TestMissingExchangeHoldsUpNothingElse"},
 	{"a missing object closes the channel with NOT_FOUND", "TestBrokerRefusesMissingObjectsAndExchangesInUse"},
 	{"a forbidden binding closes the channel with ACCESS_REFUSED", "TestDeclareWithoutPermissionToBind"},
 	{"a login whose permissions have ended stays open, and is refused", "TestPublisherLogsInAgainWhenItsPermissionsEnd"},

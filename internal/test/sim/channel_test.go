@@ -229,7 +229,12 @@ func (ch *channel) askQueue(q *queue, answer func()) {
 func (ch *channel) declareExchange(d *protocol.Decoder) {
 	name, kind, options := d.Name(), d.ShortString(), d.Flags()
 	if !options.Has(protocol.DeclarePassive) && ch.broker.exchanges[name] == nil {
-		alternate, _ := d.Table()["alternate-exchange"].(string)
+		argument := d.Table()["alternate-exchange"]
+		alternate, isName := argument.(string)
+		if argument != nil && !isName {
+			ch.refusef(amqp.PreconditionFailed, "PRECONDITION_FAILED - invalid type 'signedint' for arg 'alternate-exchange' in exchange '%s' in vhost '/'", name)
+			return
+		}
 		ch.broker.exchanges[name] = &exchange{kind: kind, alternate: alternate, autoDelete: options.Has(protocol.DeclareAutoDelete)}
 	}
 	if ch.requireExchange(name) && !options.Has(protocol.DeclareNoWait) {

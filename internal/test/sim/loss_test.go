@@ -19,7 +19,7 @@ import (
 
 const (
 	ladderIsGone = `level=ERROR msg="ladder: queues of the ladder are gone with their waiting messages`
-	queueIsGone  = `level=ERROR msg="ladder: queue is gone with its messages, and is declared again without its bindings`
+	queueIsGone  = `level=ERROR msg="ladder: queue is gone with its messages, and is declared again; you must restore its bindings`
 )
 
 func withEmptyBroker(t *testing.T, format ladder.Format, test func(*simulation)) {
