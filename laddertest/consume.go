@@ -20,6 +20,11 @@ type consumer struct {
 // queue for failed messages, and binds config.Queue to config.Destinations. The handler is called
 // later, when the test delivers messages, for example with [Broker.Drain].
 //
+// Consume also makes config.Bindings. To test them, publish with a [Broker.PublisherWith] that has
+// the Exchange. No exchange is ever missing. It routes by the Kind that any consumer gives it, or
+// like a topic exchange if none does. RabbitMQ's own exchanges, such as amq.direct, have their
+// usual types.
+//
 // The consumer honors Retry, FailedQueue, HandlerTimeout, RateLimit, MaxAge, Connection.Logger and
 // Connection.Observer. It pauses after [ladder.Unavailable] and enforces [ladder.WithDeadline], as a
 // real consumer does. The other fields about connections and concurrency are ignored, and URLs are
@@ -55,6 +60,9 @@ func (b *Broker) Consume(config ladder.ConsumerConfig, handler ladder.Handler) {
 	b.bind(q, b.ladder.RetryDestination(config.Queue))
 	for _, destination := range config.Destinations {
 		b.bind(q, destination)
+	}
+	for _, binding := range config.Bindings {
+		b.addBinding(q, binding)
 	}
 }
 

@@ -77,3 +77,37 @@ func TestExchangeAndKeyAtEachAttempt(t *testing.T) {
 		})
 	}
 }
+
+func TestBindingsRouteByKind(t *testing.T) {
+	t.Parallel()
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		got := map[string][]string{}
+		subscribe := func(queue string, binding ladder.ExchangeBinding) {
+			config := ladder.ConsumerConfig{Queue: queue, Bindings: []ladder.ExchangeBinding{binding}}
+			b.Consume(config, func(_ context.Context, d *ladder.Delivery) error {
+				got[queue] = append(got[queue], d.RoutingKey)
+				return nil
+			})
+		}
+		subscribe("topic", ladder.ExchangeBinding{Exchange: "topic", Kind: "topic", Key: "order.*"})
+		subscribe("misspelt", ladder.ExchangeBinding{Exchange: "topic", Key: "orders.*"})
+		subscribe("unknown", ladder.ExchangeBinding{Exchange: "unknown", Key: "#.paid"})
+		subscribe("direct pattern", ladder.ExchangeBinding{Exchange: "direct", Key: "order.*"})
+		subscribe("direct", ladder.ExchangeBinding{Exchange: "direct", Kind: "direct", Key: "ping"})
+		subscribe("fanout", ladder.ExchangeBinding{Exchange: "fanout", Kind: "fanout", Key: "ignored"})
+		subscribe("predeclared", ladder.ExchangeBinding{Exchange: "amq.fanout"})
+		for _, exchange := range []string{"topic", "unknown", "direct", "fanout", "amq.fanout"} {
+			p := b.PublisherWith(ladder.PublisherConfig{Exchange: exchange})
+			require.NoError(t, p.Publish(t.Context(), "order.paid", amqp.Publishing{}))
+			require.NoError(t, p.PublishDelayed(t.Context(), "ping", time.Hour, amqp.Publishing{}))
+		}
+		b.Drain()
+		require.Equal(t, map[string][]string{
+			"topic":       {"order.paid"},
+			"unknown":     {"order.paid"},
+			"direct":      {"ping"},
+			"fanout":      {"order.paid", "ping"},
+			"predeclared": {"order.paid", "ping"},
+		}, got)
+	})
+}

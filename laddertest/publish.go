@@ -204,7 +204,8 @@ func (b *Broker) Enqueue(queue string, msg amqp.Publishing) {
 
 // EnqueueFrom is like [Broker.Enqueue], for a message that an exchange of yours has routed to the
 // queue. The handler sees the exchange and the routing key at every attempt, and the routing key is
-// also the Delivery.Destination. The exchange needs no declaration and no binding.
+// also the Delivery.Destination. The exchange needs no declaration and no binding, so EnqueueFrom
+// does not test a consumer's Bindings; see [Broker.Consume].
 func (b *Broker) EnqueueFrom(queue, exchange, routingKey string, msg amqp.Publishing) {
 	b.t.Helper()
 	call := fmt.Sprintf("EnqueueFrom(%q, %.40q, %.40q)", queue, exchange, routingKey)
