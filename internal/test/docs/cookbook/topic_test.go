@@ -16,29 +16,13 @@ import (
 
 var errBusy = errors.New("busy")
 
-func declareBilling(url string) error {
-	conn, err := amqp.Dial(url)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = conn.Close() }()
-	ch, err := conn.Channel()
-	if err != nil {
-		return err
-	}
-	if err := ch.ExchangeDeclare("shop", amqp.ExchangeTopic, true, false, false, false, nil); err != nil {
-		return err
-	}
-	arguments := amqp.Table{"x-queue-type": "quorum"}
-	if _, err := ch.QueueDeclare("billing", true, false, false, false, arguments); err != nil {
-		return err
-	}
-	return ch.QueueBind("billing", "order.#", "shop", false, nil)
-}
-
 func billing(rabbit *ladder.Connection, charge, refund ladder.Handler) (ladder.ConsumerConfig, ladder.Handler) {
 	// docs: begin
-	config := ladder.ConsumerConfig{Connection: rabbit, Queue: "billing"} // bound to "shop" with "order.#"
+	config := ladder.ConsumerConfig{
+		Connection: rabbit,
+		Queue:      "billing",
+		Bindings:   []ladder.ExchangeBinding{{Exchange: "shop", Kind: "topic", Key: "order.#"}},
+	}
 	handlers := ladder.Mux{"order.cancelled": refund, "order.*": charge}
 	// docs: end
 	return config, handlers.Handle
@@ -57,9 +41,10 @@ func TestQueueOnATopicExchange(t *testing.T) {
 	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) {
 		t.Helper()
 		b.Consume(billing(&ladder.Connection{}, charge, refund))
-		b.EnqueueFrom("billing", "shop", "order.created", amqp.Publishing{})
-		b.EnqueueFrom("billing", "shop", "order.cancelled", amqp.Publishing{})
-		b.EnqueueFrom("billing", "shop", "order.item.added", amqp.Publishing{})
+		shop := b.PublisherWith(ladder.PublisherConfig{Exchange: "shop"})
+		for _, key := range []string{"order.created", "user.created", "order.cancelled", "order.item.added"} {
+			require.NoError(t, shop.Publish(t.Context(), key, amqp.Publishing{}))
+		}
 		b.Drain()
 		assert.Equal(t, []string{"order.created", "refund", "order.created"}, calls)
 		failed := b.Failed("billing")
@@ -71,7 +56,6 @@ func TestQueueOnATopicExchange(t *testing.T) {
 func TestRetryReachesNoOtherQueueOfTheExchange(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	require.NoError(t, declareBilling(s.url))
 	s.bind(t, "audit", "#")
 	calls := make(chan string, 10)
 	config, handler := billing(s.rabbit, func(_ context.Context, d *ladder.Delivery) error {
