@@ -85,7 +85,7 @@ func allowsNoKey(pattern string) bool { return pattern == "" || pattern == broke
 
 // bypassRemedy first suggests to take the holding objects out of the user's permissions, because a
 // topic permission needs an existing exchange. Consumers keep the other "echo" objects, which they
-// need for pauses and for a RateLimit.
+// need for pauses, a RateLimit and a KeyLimit.
 func (d *diagnosis) bypassRemedy(user management.Permission, restriction management.TopicPermission, exchange string) string {
 	holdingObjects := []string{broker.ObjectPattern(d.ladder) + `(hold-|echo\.lost$)`}
 	withoutHolding := func(pattern string) string {

@@ -28,7 +28,7 @@ func PublishPattern(l *ladder.Ladder) string {
 	return ObjectPattern(l) + "(level-|delivery$)"
 }
 
-// RosterPattern matches the queues that consumers with a RateLimit use to count each other.
+// RosterPattern matches the queues in which consumers that share a limit count each other.
 func RosterPattern(l *ladder.Ladder) string {
 	return "^" + regexp.QuoteMeta(l.String()+entry.RosterInfix) + "[.-]"
 }

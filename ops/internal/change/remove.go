@@ -89,8 +89,8 @@ func RemoveEntries(ctx context.Context, client *broker.Client) error {
 	return DeleteGuarded(ctx, client, entries.AutoDelete, stillRemoved(client))
 }
 
-// RemoveExpiring deletes the queues through which consumers share a RateLimit, and the timer queues
-// of pauses. It ignores errors, because these queues expire by themselves.
+// RemoveExpiring deletes the queues through which consumers share a RateLimit or KeyLimit, and the
+// timer queues of pauses. It ignores errors, because these queues expire by themselves.
 func RemoveExpiring(ctx context.Context, client *broker.Client) {
 	if client.Management != nil {
 		timers := "^" + regexp.QuoteMeta(entry.Names{Ladder: client.Ladder.String()}.PauseTimer()) + "[.-]"
