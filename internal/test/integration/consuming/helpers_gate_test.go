@@ -73,6 +73,13 @@ func (s *service) start(name string, config ladder.ConsumerConfig) (c *ladder.Co
 	if config.Passive && s.sent == 0 {
 		require.NoError(s.t, fixture.Start(s.t, s.ladder, ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "work"}, s.handler(""))())
 	}
+	c = s.newConsumer(config)
+	return c, fixture.StartConsumer(s.t, c, s.handler(name))
+}
+
+// newConsumer returns a consumer that reports its log and its connections to the service.
+func (s *service) newConsumer(config ladder.ConsumerConfig) *ladder.Consumer {
+	s.t.Helper()
 	if config.Connection == nil {
 		config.Connection = fixture.Patient(s.url)
 	}
@@ -83,7 +90,7 @@ func (s *service) start(name string, config ladder.ConsumerConfig) (c *ladder.Co
 	if s.longestWait > 0 {
 		fixture.Internals.Subscriber(c).SetMaxPermitWait(s.longestWait)
 	}
-	return c, fixture.StartConsumer(s.t, c, s.handler(name))
+	return c
 }
 
 func (s *service) handler(replica string) ladder.Handler {
