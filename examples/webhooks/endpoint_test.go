@@ -154,6 +154,21 @@ func TestTooManyRequests(t *testing.T) {
 	}
 }
 
+func TestABurstKeepsToTheCustomersRate(t *testing.T) {
+	const events = 50
+	runShop(t, func(s *shop) {
+		s.publish(events, 0)
+		s.urls["other"] = "https://other.invalid"
+		s.Enqueue(queue, event("other", "behind the burst"))
+		s.Advance(5*time.Second - time.Millisecond)
+		assert.Contains(s, s.accepted, "behind the burst")
+		assert.Len(s, s.accepted, 25+1)
+		s.Drain()
+		assert.Len(s, s.accepted, events+1)
+		assert.Len(s, s.calls, events+1)
+	})
+}
+
 func TestCustomersChangeDuringAnOutage(t *testing.T) {
 	runShop(t, func(s *shop) {
 		s.answer = func(*http.Request) (*http.Response, error) { return reply(http.StatusTooManyRequests, "600") }
@@ -247,7 +262,8 @@ func TestServerErrorsHoldNoOtherEventBack(t *testing.T) {
 		}
 		s.publish(10, 0)
 		s.Advance(time.Hour)
-		assert.Equal(s, map[string]time.Duration{"9": 0}, s.accepted)
+		require.Len(s, s.accepted, 1)
+		assert.Less(s, s.accepted["9"], 2*time.Second, "it waits only for the customer's rate")
 		assert.Empty(s, s.Failed(queue))
 	})
 }

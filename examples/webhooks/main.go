@@ -1,6 +1,7 @@
 // Command webhooks sends the events of all customers through one queue. A customer whose endpoint
-// is down, hangs or asks for a pause does not delay the others. Customers can come, change their
-// URL and leave while the program runs. It gives up on an event after a day, and runs until Ctrl-C.
+// is down, hangs or asks for a pause does not delay the others. Each customer gets at most five
+// requests a second, and two at a time. Customers can come, change their URL and leave while the
+// program runs. It gives up on an event after a day, and runs until Ctrl-C.
 //
 //	go run ./examples/webhooks                                # to built-in endpoints
 //	go run ./examples/webhooks -url https://example.com/hook  # also to yours
@@ -75,13 +76,20 @@ func publish(ctx context.Context, publisher *ladder.Publisher, customer string, 
 	return publisher.Publish(ctx, queue, message)
 }
 
-// consumerConfig sets no RateLimit, because that would apply to all customers together.
+// limitOf returns what a customer's endpoint allows. The limit can differ for each customer, but
+// limitOf must not block, so keep the limits in memory. Each replica may have one open request,
+// even if there are more replicas than the Concurrency.
+func limitOf(string) ladder.Limit {
+	return ladder.Limit{Rate: ladder.Rate{Messages: 5}, Concurrency: 2}
+}
+
 func consumerConfig(rabbit *ladder.Connection) ladder.ConsumerConfig {
 	return ladder.ConsumerConfig{
 		Connection:     rabbit,
 		Queue:          queue,
 		Destinations:   []string{queue},
 		Key:            customerOf,
+		KeyLimit:       limitOf,
 		HandlerTimeout: handlerTimeout,
 		// A customer can be gone for good, or fail on and off for hours. So limit an event's age, and
 		// not its attempts.
