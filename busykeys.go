@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rabbitladder/ladder/internal/consume"
 	"github.com/rabbitladder/ladder/internal/journal"
 	"github.com/rabbitladder/ladder/internal/suggest"
 )
@@ -22,14 +23,15 @@ const (
 	busyQuietTime = time.Minute
 	// maxBusyKeys limits the memory. The messages of further keys are not counted.
 	maxBusyKeys = 10_000
-	// maxNamedBusyKeys limits the keys in one note, and the keys that are logged in one minute.
+	// maxNamedBusyKeys limits the busy keys in one note, and likewise the keys at their limit. It also
+	// limits the keys that are logged in one minute.
 	maxNamedBusyKeys = 20
 )
 
 // A busyReporter tells the log and the journal which customer keys (see ConsumerConfig.Key) have
-// messages waiting in the ladder, although the keys are not held back. It counts a deferred message
-// until its due time, because the message can return to another replica. A nil reporter does
-// nothing.
+// messages waiting in the ladder, because the keys are busy or at their limit. It counts a deferred
+// message until its due time, because the message can return to another replica. A nil reporter
+// does nothing.
 type busyReporter struct {
 	queue, help string
 	logger      *slog.Logger
@@ -37,6 +39,7 @@ type busyReporter struct {
 
 	mu           sync.Mutex
 	keys         map[string]*busyKey
+	due          map[int64][]*keyBacklog // an entry for each message, by its due time in Unix seconds
 	held         map[string]bool
 	timer        *time.Timer // nil while there is nothing to count
 	stopped      bool
@@ -47,16 +50,27 @@ type busyReporter struct {
 }
 
 type busyKey struct {
-	name    string
-	due     map[int64]int // the number of messages by their due time, in Unix seconds
-	lastDue time.Time
-	waiting int  // the sum of due at the last count
-	mustLog bool // a message was deferred while the key was not held back
+	name       string
+	forHandler keyBacklog
+	forLimit   keyBacklog
+	lastDue    time.Time
+	mustLog    bool // a message was deferred while the key was not held back
+}
+
+// A keyBacklog counts the messages of one key that wait for the same reason.
+type keyBacklog struct {
+	waiting int
 	logged  bool
 }
 
+func (k *busyKey) waiting() int { return k.forHandler.waiting + k.forLimit.waiting }
+
+// isLimited reports whether the key is at its limit, and not busy. Most of its messages decide,
+// because a consumer can misjudge a key until it knows how long the key's calls take.
+func (k *busyKey) isLimited() bool { return k.forLimit.waiting >= k.forHandler.waiting }
+
 // add counts a message that was deferred.
-func (r *busyReporter) add(key string, due time.Time) {
+func (r *busyReporter) add(key string, due time.Time, reason consume.DeferReason) {
 	if r == nil {
 		return
 	}
@@ -68,10 +82,15 @@ func (r *busyReporter) add(key string, due time.Time) {
 		return
 	}
 	if k == nil {
-		k = &busyKey{name: key, due: map[int64]int{}}
+		k = &busyKey{name: key}
 		r.keys[key] = k
 	}
-	k.due[due.Unix()]++
+	backlog := &k.forHandler
+	if reason == consume.ForLimit {
+		backlog = &k.forLimit
+	}
+	backlog.waiting++
+	r.due[due.Unix()] = append(r.due[due.Unix()], backlog)
 	k.mustLog = k.mustLog || !r.held[key]
 	if due.After(k.lastDue) {
 		k.lastDue = due
@@ -125,13 +144,10 @@ func (r *busyReporter) report() {
 		r.logLines = 0
 	}
 	for _, k := range keys {
-		if k.mustLog && !k.logged && r.logLines < maxNamedBusyKeys {
-			k.logged = true
-			r.logLines++
-			r.logger.Info("ladder: a key is busy, its messages wait in the ladder", "queue", r.queue, "key", k.name, "waiting", k.waiting, suggest.Key, r.help)
-		}
+		r.log(k)
 	}
-	r.record(keys, now)
+	busy, limited := summarizeKeys(keys)
+	r.record(busy, limited, now)
 	if len(r.keys)+r.notedWaiting == 0 {
 		r.timer = nil
 	} else {
@@ -139,50 +155,94 @@ func (r *busyReporter) report() {
 	}
 }
 
+func (r *busyReporter) log(k *busyKey) {
+	backlog := &k.forHandler
+	text := "ladder: a key is busy, its messages wait in the ladder"
+	if k.isLimited() {
+		backlog = &k.forLimit
+		text = "ladder: a key is at its limit, its messages wait in the ladder"
+	}
+	if k.mustLog && !backlog.logged && r.logLines < maxNamedBusyKeys {
+		backlog.logged = true
+		r.logLines++
+		r.logger.Info(text, "queue", r.queue, "key", k.name, "waiting", k.waiting(), suggest.Key, r.help)
+	}
+}
+
 // count forgets the messages that are due. It returns the keys that have waiting messages and are
 // not held back, the largest first.
 func (r *busyReporter) count(now time.Time) (keys []*busyKey) {
-	for name, k := range r.keys {
-		maps.DeleteFunc(k.due, func(second int64, _ int) bool { return second < now.Unix() })
-		k.waiting = 0
-		for _, n := range k.due {
-			k.waiting += n
+	for second, backlogs := range r.due {
+		if second >= now.Unix() {
+			continue
 		}
+		for _, backlog := range backlogs {
+			backlog.waiting--
+		}
+		delete(r.due, second)
+	}
+	for name, k := range r.keys {
+		logged := k.forHandler.logged || k.forLimit.logged
 		switch {
-		case k.waiting > 0 && r.held[name]:
+		case k.waiting() > 0 && r.held[name]:
 			k.mustLog = false
-		case k.waiting > 0:
+		case k.waiting() > 0:
 			keys = append(keys, k)
-		case !k.logged || now.Sub(k.lastDue) >= busyQuietTime:
+		case !logged || now.Sub(k.lastDue) >= busyQuietTime:
 			delete(r.keys, name)
 		}
 	}
 	slices.SortFunc(keys, func(a, b *busyKey) int {
 		return cmp.Or(
-			cmp.Compare(b.waiting, a.waiting),
+			cmp.Compare(b.waiting(), a.waiting()),
 			cmp.Compare(a.name, b.name),
 		)
 	})
 	return keys
 }
 
-// record writes a note once in a BusyInterval, or sooner if the number of messages has doubled.
-func (r *busyReporter) record(keys []*busyKey, now time.Time) {
-	n := r.note
-	n.Time = now.UnixMilli()
-	n.Busy = map[string]int{}
-	n.Count = 0
-	n.MoreWaiting = 0
-	waiting := 0
+// A keySummary names the largest of some keys, and counts all of them.
+type keySummary struct {
+	largest     map[string]int // the waiting messages by key
+	waiting     int
+	moreKeys    int // the keys that largest leaves out
+	moreWaiting int // the messages of those keys
+}
+
+// summarizeKeys takes keys that are sorted with the largest first.
+func summarizeKeys(keys []*busyKey) (busy, limited keySummary) {
+	busy.largest = map[string]int{}
+	limited.largest = map[string]int{}
 	for _, k := range keys {
-		waiting += k.waiting
-		if len(n.Busy) < maxNamedBusyKeys {
-			n.Busy[k.name] = k.waiting
+		s := &busy
+		if k.isLimited() {
+			s = &limited
+		}
+		s.waiting += k.waiting()
+		if len(s.largest) < maxNamedBusyKeys {
+			s.largest[k.name] = k.waiting()
 		} else {
-			n.Count++
-			n.MoreWaiting += k.waiting
+			s.moreKeys++
+			s.moreWaiting += k.waiting()
 		}
 	}
+	return busy, limited
+}
+
+// record writes a note once in a BusyInterval, or sooner if the number of messages has doubled.
+func (r *busyReporter) record(busy, limited keySummary, now time.Time) {
+	n := r.note
+	n.Time = now.UnixMilli()
+	n.Busy = maps.Clone(busy.largest)
+	maps.Copy(n.Busy, limited.largest)
+	n.Count = busy.moreKeys + limited.moreKeys
+	n.MoreWaiting = busy.moreWaiting + limited.moreWaiting
+	n.Limited = journal.Limited{
+		Keys:        slices.Sorted(maps.Keys(limited.largest)),
+		Count:       limited.moreKeys,
+		MoreWaiting: limited.moreWaiting,
+	}
+	waiting := busy.waiting + limited.waiting
 	outdated := r.notedWaiting > 0 && now.Sub(time.UnixMilli(r.note.Time)) >= journal.BusyInterval
 	doubled := waiting > 2*r.notedWaiting
 	if recorder := r.recorder.Load(); recorder != nil && (outdated || doubled) {

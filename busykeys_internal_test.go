@@ -21,10 +21,14 @@ import (
 
 // deferMessages defers n messages of a key, as a consumer does if the key has no handler to spare.
 func (w *recordedWorker) deferMessages(key string, n int, delay time.Duration) {
+	w.deferMessagesFor(consume.ForKey, key, n, delay)
+}
+
+func (w *recordedWorker) deferMessagesFor(reason consume.DeferReason, key string, n int, delay time.Duration) {
 	for range n {
 		m := w.Receive(&amqp.Delivery{Acknowledger: new(Delivery).clone().Acknowledger, RoutingKey: "work", Body: []byte(key)}, poison.Suspicion{})
 		m.Arrival()
-		m.Defer(consume.Lifetimes{Sending: w.t.Context()}, delay, consume.ForKey)
+		m.Defer(consume.Lifetimes{Sending: w.t.Context()}, delay, reason)
 	}
 }
 
@@ -114,12 +118,13 @@ func TestManyBusyKeysFloodNothing(t *testing.T) {
 	log, notes := recordBusyKeys(t, func(w *recordedWorker) {
 		w.deferMessages("large", 50, 70*time.Second)
 		for i := range maxBusyKeys + 100 {
-			w.worker.busy.add(strconv.Itoa(i), time.Now().Add(70*time.Second))
+			w.worker.busy.add(strconv.Itoa(i), time.Now().Add(70*time.Second), consume.ForKey)
 		}
 		time.Sleep(time.Hour)
 		w.worker.busy.mu.Lock()
 		defer w.worker.busy.mu.Unlock()
 		assert.Empty(t, w.worker.busy.keys)
+		assert.Empty(t, w.worker.busy.due)
 	})
 	assert.Equal(t, 2*maxNamedBusyKeys, strings.Count(log, "a key is busy"), "the limit is for a minute")
 	assert.Contains(t, log, "key=large")
@@ -128,4 +133,54 @@ func TestManyBusyKeysFloodNothing(t *testing.T) {
 	assert.Equal(t, 50, notes[0].Busy["large"])
 	assert.Equal(t, maxBusyKeys-maxNamedBusyKeys, notes[0].Count)
 	assert.Equal(t, maxBusyKeys-maxNamedBusyKeys, notes[0].MoreWaiting)
+}
+
+func TestKeyAtItsLimitIsNotCalledBusy(t *testing.T) {
+	t.Parallel()
+	log, notes := recordBusyKeys(t, func(w *recordedWorker) {
+		w.deferMessagesFor(consume.ForLimit, "acme", 30, time.Hour)
+		w.deferMessages("acme", 2, time.Minute)
+		w.deferMessagesFor(consume.ForLimit, "shop", 1, time.Minute)
+		w.deferMessages("shop", 6, time.Minute)
+		time.Sleep(2 * time.Hour)
+	})
+	assert.Regexp(t, `^\S+ level=INFO msg="ladder: a key is at its limit.* key=acme waiting=32 .*\n.*a key is busy.* key=shop waiting=7 .*\n$`, log)
+	require.Len(t, notes, 361, "the note is repeated for the whole hour")
+	assert.Equal(t, map[string]int{"acme": 32, "shop": 7}, notes[0].Busy)
+	assert.Equal(t, journal.Limited{Keys: []string{"acme"}}, notes[0].Limited)
+	assert.Equal(t, map[string]int{"acme": 30}, notes[359].Busy)
+	assert.Equal(t, notes[0].Limited, notes[359].Limited)
+	assert.Empty(t, notes[360].Busy)
+	assert.Zero(t, notes[360].Limited)
+}
+
+func TestKeyIsLoggedOnceForEachReason(t *testing.T) {
+	t.Parallel()
+	log, _ := recordBusyKeys(t, func(w *recordedWorker) {
+		for range 5 {
+			w.deferMessages("acme", 3, 5*time.Second)
+			time.Sleep(10 * time.Second)
+			w.deferMessagesFor(consume.ForLimit, "acme", 3, 5*time.Second)
+			time.Sleep(10 * time.Second)
+		}
+	})
+	assert.Equal(t, 1, strings.Count(log, "a key is busy"))
+	assert.Equal(t, 1, strings.Count(log, "a key is at its limit"))
+}
+
+func TestManyKeysAtTheirLimitHideNoBusyKey(t *testing.T) {
+	t.Parallel()
+	_, notes := recordBusyKeys(t, func(w *recordedWorker) {
+		for i := range maxNamedBusyKeys + 5 {
+			w.deferMessagesFor(consume.ForLimit, "limited-"+strconv.Itoa(i), 2, time.Minute)
+		}
+		w.deferMessages("shop", 1, time.Minute)
+		time.Sleep(3 * time.Second)
+	})
+	require.Len(t, notes, 1)
+	n := notes[0]
+	assert.Equal(t, 1, n.Busy["shop"])
+	assert.Len(t, n.Limited.Keys, maxNamedBusyKeys)
+	assert.Equal(t, []int{5, 10}, []int{n.Count, n.MoreWaiting})
+	assert.Equal(t, []int{5, 10}, []int{n.Limited.Count, n.Limited.MoreWaiting})
 }

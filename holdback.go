@@ -44,6 +44,7 @@ func (l *Ladder) newHoldReporter(config ConsumerConfig) *holdReporter {
 			logger:   logger,
 			recorder: &r.recorder,
 			keys:     map[string]*busyKey{},
+			due:      map[int64][]*keyBacklog{},
 			held:     map[string]bool{},
 		}
 	}

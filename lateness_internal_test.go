@@ -45,10 +45,12 @@ func (m *latenessTrial) arrive(headers amqp.Table) {
 }
 
 // deferFor defers the message, and waits until it is back.
-func (m *latenessTrial) deferFor(delay time.Duration) {
+func (m *latenessTrial) deferFor(delay time.Duration) { m.deferBecause(consume.ForKey, delay) }
+
+func (m *latenessTrial) deferBecause(reason consume.DeferReason, delay time.Duration) {
 	received := m.Receive(&m.message, poison.Suspicion{})
 	received.Arrival()
-	received.Defer(consume.Lifetimes{Sending: m.t.Context()}, delay, consume.ForKey)
+	received.Defer(consume.Lifetimes{Sending: m.t.Context()}, delay, reason)
 	m.arrive(m.republished)
 	time.Sleep(delay)
 }
@@ -116,6 +118,15 @@ func TestLatenessAfterDeferrals(t *testing.T) {
 	}{
 		"held back": {func(m *latenessTrial) {
 			m.deferWhileHeld()
+		}, 0},
+		"at its limit for hours": {func(m *latenessTrial) {
+			m.deferBecause(consume.ForLimit, time.Hour)
+			m.deferBecause(consume.ForLimit, time.Hour)
+		}, 0},
+		"busy, at its limit, and busy again": {func(m *latenessTrial) {
+			m.deferFor(time.Minute)
+			m.deferBecause(consume.ForLimit, time.Hour)
+			m.deferFor(time.Minute)
 		}, 0},
 		"busy, and then held back": {func(m *latenessTrial) {
 			m.deferFor(time.Minute)

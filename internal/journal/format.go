@@ -54,8 +54,8 @@ const (
 	// Stopped means that an operator has taken a message out of the levels. For a retry, the note
 	// ends the wait. A Replayed note whose Next equals this note's Due undoes that.
 	Stopped Kind = "stopped"
-	// Deferred means that a retry has arrived, and now waits because its customer key is held back or
-	// busy.
+	// Deferred means that a retry has arrived, and now waits because its customer key is held back,
+	// busy or at its limit.
 	Deferred Kind = "deferred"
 )
 
@@ -109,6 +109,7 @@ type Note struct {
 	// series. These notes have the kind Released.
 	Busy        map[string]int `json:"busy,omitempty"`
 	MoreWaiting int            `json:"more_waiting,omitempty"`
+	Limited     Limited        `json:"limited,omitzero"`
 
 	Action     string `json:"action,omitempty"`
 	By         string `json:"by,omitempty"`
@@ -116,6 +117,14 @@ type Note struct {
 	Comment    string `json:"note,omitempty"`
 	Count      int    `json:"count,omitempty"`
 	Unfinished bool   `json:"unfinished,omitempty"`
+}
+
+// Limited is the part of a note's Busy, Count and MoreWaiting that is about customer keys at their
+// limit. A reader that does not know this field shows these keys as busy.
+type Limited struct {
+	Keys        []string `json:"keys,omitempty"`
+	Count       int      `json:"count,omitempty"`
+	MoreWaiting int      `json:"more_waiting,omitempty"`
 }
 
 // SetKey sets the customer key of a note about a message.
@@ -204,6 +213,9 @@ func (n *Note) valid() bool {
 	if !isValidTime(n.Time) || n.Attempt < 0 || n.Count < 0 || n.MoreWaiting < 0 {
 		return false
 	}
+	if !n.Limited.isPartOf(n) {
+		return false
+	}
 	switch n.Kind {
 	case Retried, Postponed:
 		return n.Next != 0
@@ -213,6 +225,17 @@ func (n *Note) valid() bool {
 		return n.Ref != "" && n.Since != 0
 	}
 	return false
+}
+
+func (l *Limited) isPartOf(n *Note) bool {
+	for _, key := range l.Keys {
+		if n.Busy[key] == 0 {
+			return false
+		}
+	}
+	validCount := l.Count >= 0 && l.Count <= n.Count
+	validWaiting := l.MoreWaiting >= 0 && l.MoreWaiting <= n.MoreWaiting
+	return validCount && validWaiting
 }
 
 func (n *Note) stringFields() [12]*string {

@@ -45,6 +45,7 @@ func TestDecodeSkipsWhatItDoesNotUnderstand(t *testing.T) {
 func FuzzDecode(f *testing.F) {
 	f.Add(someNote)
 	f.Add(`{"kind":"retried","time":5,"queue":"q","destination":"d","id":"ü","attempt":2,"reason":"Post \"a\": \u003c\ud800","due":3,"next":9,"again":true}` + "\n")
+	f.Add(`{"kind":"released","time":5,"ref":"r","since":4,"busy":{"a":2},"limited":{"keys":["a"]}}` + "\n")
 	f.Add(`{"kind":"late","time":05,"id":}` + "\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		new(Batch).Decode(0, []byte(someHeader+text))
@@ -69,4 +70,21 @@ func FuzzNote(f *testing.F) {
 		require.Equal(t, written, read)
 		require.True(t, read.valid())
 	})
+}
+
+func TestLimitedKeysMustBeAmongTheBusyOnes(t *testing.T) {
+	t.Parallel()
+	const start = `{"kind":"released","time":5,"ref":"r","since":4,"busy":{"a":2},"count":1,"more_waiting":3,"limited":`
+	for limited, skipped := range map[string]int{
+		`{"keys":["a"],"count":1,"more_waiting":3}`: 0,
+		`{"keys":["b"]}`:      1,
+		`{"count":2}`:         1,
+		`{"count":-1}`:        1,
+		`{"more_waiting":4}`:  1,
+		`{"more_waiting":-1}`: 1,
+	} {
+		var b Batch
+		b.Decode(0, []byte(someHeader+start+limited+"}\n"))
+		require.Equal(t, skipped, b.Skipped, limited)
+	}
 }

@@ -77,6 +77,16 @@ var goldenBatches = map[string]Batch{
 			{Kind: Retried, Time: 1800000041000, Queue: "texts", ID: "order-24", Next: 1800003600000, Key: "clinic-7", TimerKey: "appointment-4711"},
 		},
 	},
+	"batch-6.golden.ndjson": {
+		Header: Header{Version: 1, Writer: "ABCDEFGHIJKLMNOP", Number: 12, Time: 1800000059000, Program: "shop on web-1"},
+		Notes: []Note{
+			{
+				Kind: Released, Time: 1800000052000, Queue: "hooks", Ref: "BUSY", Since: 1800000050000,
+				Busy: map[string]int{"": 3, "shop-7": 2000, "shop-8": 9}, MoreWaiting: 5, Count: 3,
+				Limited: Limited{Keys: []string{"shop-7", ""}, Count: 2, MoreWaiting: 4},
+			},
+		},
+	},
 }
 
 // storedBatches returns the text of each file in testdata.
@@ -119,7 +129,7 @@ func TestGoldenBatchesHaveEachFieldAndKind(t *testing.T) {
 	for _, stored := range storedBatches(t) {
 		all.WriteString(stored)
 	}
-	for _, of := range []reflect.Type{reflect.TypeFor[Header](), reflect.TypeFor[Note]()} {
+	for _, of := range []reflect.Type{reflect.TypeFor[Header](), reflect.TypeFor[Note](), reflect.TypeFor[Limited]()} {
 		for field := range of.Fields() {
 			key, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 			assert.Contains(t, all.String(), strconv.Quote(key)+":")

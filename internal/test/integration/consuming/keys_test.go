@@ -164,7 +164,7 @@ func TestMessageThatCannotBeDeferredFails(t *testing.T) {
 	d := fixture.FailedMessages(t, l, url, "work.failed", 1)[0]
 	assert.Len(t, d.Headers["large"], size)
 	require.NotNil(t, d.Failure)
-	assert.Regexp(t, `key is held or busy.* cannot wait in the ladder.* its headers have \d+ bytes`, d.Failure.Reason)
+	assert.Regexp(t, `key is held, busy or at its limit.* cannot wait in the ladder.* its headers have \d+ bytes`, d.Failure.Reason)
 }
 
 // TestLargestHeadersCanBeDeferred has the longest names and reason, which become headers too.
