@@ -29,13 +29,19 @@ const (
 )
 
 // A busyReporter tells the log and the journal which customer keys (see ConsumerConfig.Key) have
-// messages waiting in the ladder, because the keys are busy or at their limit. It counts a deferred
-// message until its due time, because the message can return to another replica. A nil reporter
-// does nothing.
+// messages waiting in the ladder, because the keys are busy or at their limit. It tells the Observer
+// about the keys at their limit. It counts a deferred message until its due time, because the
+// message can return to another replica. A nil reporter does nothing.
 type busyReporter struct {
 	queue, help string
+	id          string // LimitEvent.Consumer
 	logger      *slog.Logger
+	observer    Observer // or nil
 	recorder    *atomic.Pointer[journalRecorder]
+
+	// One report runs at a time, and stop waits for it, so notifiedKeys needs no lock.
+	reporting    sync.WaitGroup
+	notifiedKeys int // LimitEvent.Keys of the last event
 
 	mu           sync.Mutex
 	keys         map[string]*busyKey
@@ -102,6 +108,7 @@ func (r *busyReporter) add(key string, due time.Time, reason consume.DeferReason
 			Ref:   rand.Text(),
 			Since: time.Now().UnixMilli(),
 		}
+		r.reporting.Add(1)
 		r.timer = time.AfterFunc(busyCountInterval, r.report)
 	}
 }
@@ -125,18 +132,34 @@ func (r *busyReporter) stop() {
 		return
 	}
 	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.stopped = true; r.timer != nil {
-		r.timer.Stop()
+	r.stopped = true
+	if r.timer != nil && r.timer.Stop() {
+		r.reporting.Done()
 	}
+	r.mu.Unlock()
+	r.reporting.Wait()
+	r.notify(keySummary{})
 }
 
+// report runs on the timer. Each start of the timer adds one to r.reporting.
 func (r *busyReporter) report() {
+	defer r.reporting.Done()
+	r.notify(r.logAndRecord())
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.stopped {
+	if r.stopped || len(r.keys)+r.notedWaiting == 0 {
+		r.timer = nil
 		return
 	}
+	r.reporting.Add(1)
+	r.timer.Reset(busyCountInterval)
+}
+
+// logAndRecord counts the waiting messages, and tells the log and the journal.
+func (r *busyReporter) logAndRecord() (limited keySummary) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	now := time.Now()
 	keys := r.count(now)
 	if now.Sub(r.logMinute) >= time.Minute {
@@ -148,11 +171,24 @@ func (r *busyReporter) report() {
 	}
 	busy, limited := summarizeKeys(keys)
 	r.record(busy, limited, now)
-	if len(r.keys)+r.notedWaiting == 0 {
-		r.timer = nil
-	} else {
-		r.timer.Reset(busyCountInterval)
+	return limited
+}
+
+// notify tells the Observer about the keys at their limit. r.mu must not be locked.
+func (r *busyReporter) notify(limited keySummary) {
+	keys := len(limited.largest) + limited.moreKeys
+	o, ok := r.observer.(LimitObserver)
+	if !ok || keys+r.notifiedKeys == 0 {
+		return
 	}
+	r.notifiedKeys = keys
+	o.KeysLimited(LimitEvent{
+		Queue:    r.queue,
+		Consumer: r.id,
+		Keys:     keys,
+		Waiting:  limited.waiting,
+		Largest:  limited.largest,
+	})
 }
 
 func (r *busyReporter) log(k *busyKey) {

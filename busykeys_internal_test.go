@@ -184,3 +184,62 @@ func TestManyKeysAtTheirLimitHideNoBusyKey(t *testing.T) {
 	assert.Equal(t, []int{5, 10}, []int{n.Count, n.MoreWaiting})
 	assert.Equal(t, []int{5, 10}, []int{n.Limited.Count, n.Limited.MoreWaiting})
 }
+
+// A limitWatcher is a LimitObserver that calls a function.
+type limitWatcher struct {
+	NopObserver
+	watch func(LimitEvent)
+}
+
+func (o limitWatcher) KeysLimited(e LimitEvent) { o.watch(e) }
+
+// watchLimits is like recordNotes, and passes the events of a LimitObserver to watch.
+func watchLimits(t *testing.T, watch func(LimitEvent), f func(w *recordedWorker)) {
+	t.Helper()
+	recordNotes(t, true, func(w *recordedWorker) {
+		connection := &Connection{Observer: limitWatcher{watch: watch}, Logger: slog.New(slog.DiscardHandler)}
+		_, w.worker.busy.observer = connection.loggerAndObserver()
+		f(w)
+	})
+}
+
+func TestObserverIsToldOfLimitsUntilTheWaitEnds(t *testing.T) {
+	t.Parallel()
+	var events []LimitEvent
+	watch := func(e LimitEvent) {
+		events = append(events, e)
+		panic("a panic ends nothing")
+	}
+	watchLimits(t, watch, func(w *recordedWorker) {
+		w.deferMessages("shop", 9, time.Minute)
+		w.deferMessagesFor(consume.ForLimit, "acme", 3, 5*time.Second)
+		for i := range maxNamedBusyKeys {
+			w.deferMessagesFor(consume.ForLimit, strconv.Itoa(i), 1, 3*time.Second)
+		}
+		time.Sleep(time.Hour)
+	})
+	require.Len(t, events, 3)
+	assert.Equal(t, []int{21, 23, maxNamedBusyKeys}, []int{events[0].Keys, events[0].Waiting, len(events[0].Largest)})
+	id := events[0].Consumer
+	assert.NotEmpty(t, id)
+	assert.Equal(t, LimitEvent{Queue: "work", Consumer: id, Keys: 1, Waiting: 3, Largest: map[string]int{"acme": 3}}, events[1])
+	assert.Equal(t, LimitEvent{Queue: "work", Consumer: id, Largest: map[string]int{}}, events[2])
+}
+
+func TestLastLimitEventOfAConsumerHasNoKeys(t *testing.T) {
+	t.Parallel()
+	for name, callTime := range map[string]time.Duration{"between two calls": 0, "during a call": 5 * time.Second} {
+		var keys []int
+		watch := func(e LimitEvent) {
+			if e.Keys > 0 {
+				time.Sleep(callTime)
+			}
+			keys = append(keys, e.Keys)
+		}
+		watchLimits(t, watch, func(w *recordedWorker) {
+			w.deferMessagesFor(consume.ForLimit, "acme", 3, time.Hour)
+			time.Sleep(3 * time.Second)
+		})
+		assert.Equal(t, []int{1, 0}, keys, name)
+	}
+}

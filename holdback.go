@@ -1,6 +1,7 @@
 package ladder
 
 import (
+	"crypto/rand"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -41,7 +42,9 @@ func (l *Ladder) newHoldReporter(config ConsumerConfig) *holdReporter {
 		r.busy = &busyReporter{
 			queue:    r.queue,
 			help:     r.help,
+			id:       rand.Text(),
 			logger:   logger,
+			observer: observer,
 			recorder: &r.recorder,
 			keys:     map[string]*busyKey{},
 			due:      map[int64][]*keyBacklog{},

@@ -27,7 +27,7 @@
 // Names and attributes follow version 1.44 of OpenTelemetry's semantic conventions for messaging
 // where possible. All metrics have the attributes messaging.system ("rabbitmq") and ladder (the
 // ladder's String, such as "ladder.25x1s"). The number of series is bounded: no attribute has a
-// destination, a routing key, a ConsumerConfig.Key, a message id or a duration.
+// destination, a routing key, a message id or a duration. Only ladder.key has a ConsumerConfig.Key.
 //
 //	messaging.client.sent.messages      counter      publishes; ladder.level, ladder.held, error.type
 //	messaging.client.operation.duration histogram, s from the call of a publish to its outcome; error.type
@@ -38,6 +38,9 @@
 //	ladder.lateness                     histogram, s from when a message was due to its first attempt; queue
 //	ladder.holding_back                 up-down      consumers that wait for an unavailable dependency; queue
 //	ladder.held_keys                    up-down      customer keys that consumers hold back; queue
+//	ladder.limited_keys                 gauge        customer keys at their ConsumerConfig.KeyLimit; queue
+//	ladder.limited_messages             gauge        messages of those keys that wait in the ladder; queue
+//	ladder.limited_key.messages         gauge        the same, for each consumer's 20 largest keys; queue, ladder.key
 //	ladder.journal.dropped              counter      records not written to the journal; see [ladder.JournalObserver]
 //	ladder.connections                  up-down      connections that are up
 //	ladder.connection.losses            counter      connections that were lost
@@ -55,6 +58,11 @@
 // first level that a message enters: k for delays from 2^k up to 2^(k+1) units. It is -1 for
 // messages that have no delay or were never sent. It is also -1 for messages that wait in a holding
 // queue (RabbitMQ 4.4) instead of the levels. Only these messages have ladder.held=true.
+//
+// The gauges of keys at their limit have series only while messages wait, and while the consumer
+// that has deferred them runs; see [ladder.LimitEvent]. A consumer exports at most 20 values of
+// ladder.key at a time, but your backend stores each key that has ever been among them. If those are
+// too many, or keys must not leave the program, drop ladder.limited_key.messages with a view.
 //
 // The timers' gauges overdue, unsendable and paused show the highest report of the last 25 seconds,
 // so that a healthy relay hides no sick one. ladder.timers.pending shows the latest report.
@@ -76,8 +84,8 @@
 // ladder.lateness leaves out postponed probes. If a first attempt ends in a RetryAfter, the
 // message's lateness is recorded again later, measured from the new due time. The wait in the
 // ladder for a busy customer key (see ConsumerConfig.Key) is lateness, unless the message has also
-// waited for a held-back key. Slack is not lateness. The span attribute of the same name is
-// Delivery.Lateness, which includes slack and leaves out deferrals.
+// waited for a held-back key or for its key's limit. Slack is not lateness. The span attribute of
+// the same name is Delivery.Lateness, which includes slack and leaves out deferrals.
 //
 // # Traces
 //

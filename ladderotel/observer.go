@@ -43,6 +43,7 @@ const (
 	keyCode              = attribute.Key("ladder.code")
 	keyHeld              = attribute.Key("ladder.held")
 	keyPostponed         = attribute.Key("ladder.postponed")
+	keyCustomer          = attribute.Key("ladder.key")
 	keyHops              = attribute.Key("ladder.hops")
 	keyAttempts          = attribute.Key("ladder.attempts")
 	keyAttempt           = attribute.Key("ladder.attempt")
@@ -89,6 +90,7 @@ type Observer struct {
 
 	holdingBack  metric.Int64UpDownCounter
 	heldKeys     metric.Int64UpDownCounter
+	limits       limitMetrics
 	droppedNotes metric.Int64Counter
 }
 
@@ -96,6 +98,7 @@ var (
 	_ ladder.Observer         = (*Observer)(nil)
 	_ ladder.HoldBackObserver = (*Observer)(nil)
 	_ ladder.KeyObserver      = (*Observer)(nil)
+	_ ladder.LimitObserver    = (*Observer)(nil)
 	_ ladder.JournalObserver  = (*Observer)(nil)
 )
 
@@ -143,6 +146,9 @@ func New(l *ladder.Ladder, config Config) (*Observer, error) {
 	o.connections = m.upDown("ladder.connections", "{connection}", "Connections that are up.")
 	o.connectionLosses = m.counter("ladder.connection.losses", "{connection}", "Connections that were lost.")
 	o.blocked = m.upDown("ladder.blocked", "{connection}", "Connections that the broker blocks.")
+	if err := o.limits.register(m, o.baseAttributes); err != nil {
+		return o, err
+	}
 	return o, o.timers.register(m, o.baseAttributes)
 }
 
