@@ -211,7 +211,7 @@ type retryingPage struct {
 	FirstKeys, MoreKeys []ops.HeldKey
 	TotalKeys           int
 	UnrecordedKeys      map[string]int // by queue
-	Busy                []string       // a sentence for each queue with busy customer keys
+	Busy                []string       // sentences about the customer keys that are busy or at their limit
 }
 
 // The page lists up to maxListedKeys held-back customer keys, and collapses those after the first
@@ -255,10 +255,7 @@ func (h *handler) showRetrying(r *request) (any, error) {
 		page.MoreKeys = keys[visible:listed]
 		page.TotalKeys = len(keys)
 		page.UnrecordedKeys = unrecorded
-		for queue, busy := range j.BusyKeys(s.query()) {
-			page.Busy = append(page.Busy, overview.DescribeBusyKeys(queue, busy, maxListedKeys))
-		}
-		slices.Sort(page.Busy)
+		page.Busy = overview.DescribeWaitingKeys(j, s.query(), maxListedKeys)
 	}
 	inGroup := overview.GroupMatcher(s.Group)
 	d := overview.SummarizeJournal(j, s.query(), func(n ops.Note) {

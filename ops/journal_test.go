@@ -135,6 +135,28 @@ func TestHeldKeysAreNotHeldQueues(t *testing.T) {
 	assert.Empty(t, unrecorded)
 }
 
+func TestKeysAtTheirLimitAreNotBusy(t *testing.T) {
+	j := journalOf(
+		journal.Note{
+			Kind: journal.Released, Ref: "a", Queue: "hooks", Time: before(0),
+			Busy: map[string]int{"acme": 300, "shop": 4, "down": 9}, Count: 5, MoreWaiting: 8,
+			Limited: journal.Limited{Keys: []string{"acme", "shop", "down"}, Count: 3, MoreWaiting: 6},
+		},
+		journal.Note{Kind: journal.Released, Ref: "b", Queue: "hooks", Time: before(0), Busy: map[string]int{"acme": 20, "shop": 50}},
+		journal.Note{Kind: journal.Released, Ref: "c", Queue: "mailer", Time: before(0), Busy: map[string]int{"acme": 7}},
+		journal.Note{Kind: journal.KeyHolding, Ref: "d", Queue: "hooks", Time: before(0), Key: "down"},
+	)
+	assert.Equal(t, map[string]BusyKeys{"hooks": {Waiting: 326, Keys: []BusyKey{{"acme", 320}}, MoreKeys: 3}}, j.LimitedKeys(Query{}))
+	assert.Equal(t, map[string]BusyKeys{
+		"hooks":  {Waiting: 56, Keys: []BusyKey{{"shop", 54}}, MoreKeys: 2},
+		"mailer": {Waiting: 7, Keys: []BusyKey{{"acme", 7}}},
+	}, j.BusyKeys(Query{}))
+
+	acme := Query{Queue: "hooks", Filters: []Filter{{Key: new("acme")}}}
+	assert.Equal(t, map[string]BusyKeys{"hooks": {Waiting: 320, Keys: []BusyKey{{"acme", 320}}}}, j.LimitedKeys(acme))
+	assert.Empty(t, j.BusyKeys(acme))
+}
+
 func TestBusyKeysOfReplicasAddUp(t *testing.T) {
 	busy := func(ref, queue string, age time.Duration, keys map[string]int, more int) journal.Note {
 		return journal.Note{Kind: journal.Released, Ref: ref, Queue: queue, Time: before(age), Busy: keys, Count: more, MoreWaiting: 2 * more}

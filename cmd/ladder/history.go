@@ -117,7 +117,7 @@ func describeEvent(n ops.Note) string {
 	case n.Kind == ops.NoteLate && !n.Due.IsZero():
 		return "late by " + formatElapsed(n.Due, n.Time)
 	case n.Kind == ops.NoteDeferred:
-		return "deferred, its customer key was held or busy"
+		return "deferred, its customer key was held, busy or at its limit"
 	case !n.Next.IsZero() && n.By == "":
 		return fmt.Sprintf("%s, next after %s", n.Kind, formatElapsed(n.Time, n.Next))
 	case n.Kind == ops.NoteCorrected && n.By != "":

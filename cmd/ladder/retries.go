@@ -223,7 +223,10 @@ type retriesHoldsCommand struct {
 func (retriesHoldsCommand) Help() string {
 	return `A consumer holds back its queue after its handler has returned ladder.Unavailable. With ConsumerConfig.Key, it holds back only
 the message's customer key. A probe is the next message that it tries. If its program is killed, the hold stays in this list for up to three
-more minutes. Busy keys, whose messages only wait for a handler, are named below the list.
+more minutes.
+
+Two other kinds of keys are named below the list, on standard error, with their waiting messages. A busy key waits for a handler.
+A key at its limit waits for ConsumerConfig.KeyLimit, so more handlers don't help it. For scripts, "ladder status -o json" has both.
 
 ` + needsJournalHelp
 }
@@ -295,9 +298,8 @@ func (c *retriesHoldsCommand) Run(ctx context.Context, flags *ladderFlags, parse
 	for _, queue := range slices.Sorted(maps.Keys(unrecorded)) {
 		printProse(stdio.err, fmt.Sprintf("A consumer of %q holds back %s than it records in the journal. Its log names all of them.", queue, pluralize(unrecorded[queue], "more key")))
 	}
-	busy := r.BusyKeys(r.query)
-	for _, queue := range slices.Sorted(maps.Keys(busy)) {
-		printProse(stdio.err, overview.DescribeBusyKeys(queue, busy[queue], r.limit))
+	for _, sentence := range overview.DescribeWaitingKeys(r.Journal, r.query, r.limit) {
+		printProse(stdio.err, sentence)
 	}
 	r.reportGaps(stdio.err, 0)
 	return nil

@@ -27,16 +27,17 @@ type statusJSON struct {
 
 type queueJSON struct {
 	ops.ConsumerQueue
-	State     string        `json:"state"`
-	In        *float64      `json:"in"`
-	Out       *float64      `json:"out"`
-	Growth    *float64      `json:"growth"`
-	DrainedAt time.Time     `json:"drained_at,omitzero"`
-	Retrying  *int          `json:"retrying"`
-	Failed    *int64        `json:"failed"`
-	Hold      *ops.Hold     `json:"hold,omitempty"`
-	HeldKeys  []ops.HeldKey `json:"held_keys,omitempty"`
-	BusyKeys  ops.BusyKeys  `json:"busy_keys,omitzero"`
+	State       string        `json:"state"`
+	In          *float64      `json:"in"`
+	Out         *float64      `json:"out"`
+	Growth      *float64      `json:"growth"`
+	DrainedAt   time.Time     `json:"drained_at,omitzero"`
+	Retrying    *int          `json:"retrying"`
+	Failed      *int64        `json:"failed"`
+	Hold        *ops.Hold     `json:"hold,omitempty"`
+	HeldKeys    []ops.HeldKey `json:"held_keys,omitempty"`
+	BusyKeys    ops.BusyKeys  `json:"busy_keys,omitzero"`
+	LimitedKeys ops.BusyKeys  `json:"limited_keys,omitzero"`
 }
 
 type reasonJSON struct {
@@ -78,6 +79,7 @@ func newStatusJSON(s *status) statusJSON {
 			Hold:          q.Hold,
 			HeldKeys:      q.Keys,
 			BusyKeys:      q.Busy,
+			LimitedKeys:   q.Limited,
 		}
 		if q.Stats != nil {
 			row.In = &q.Stats.In

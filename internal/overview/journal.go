@@ -29,7 +29,7 @@ type Journal struct {
 	holds                          []ops.Hold
 	keysByQueue                    map[string][]ops.HeldKey
 	heldKeysByQueue                map[string]int // includes the customer keys that consumers have not recorded
-	busyByQueue                    map[string]ops.BusyKeys
+	busyByQueue, limitedByQueue    map[string]ops.BusyKeys
 	recentFailures, hourlyFailures []ops.Failures // the last hour in 10 s buckets; the whole journal in 1 h buckets
 	streaks                        map[streakKey]streak
 }
@@ -74,6 +74,7 @@ func SummarizeJournal(j *ops.Journal, retries ops.Query, each func(ops.Note)) *J
 		recentFailures:  j.Failures(lastHour, 10*time.Second, nil),
 		hourlyFailures:  j.Failures(ops.Query{}, time.Hour, nil),
 		busyByQueue:     j.BusyKeys(ops.Query{}),
+		limitedByQueue:  j.LimitedKeys(ops.Query{}),
 	}
 	var keys []ops.HeldKey
 	keys, d.heldKeysByQueue = j.HeldKeys(ops.Query{})
@@ -124,11 +125,12 @@ func (d *Journal) addRetry(n ops.Note, p parsedCause) {
 	}
 }
 
-// queueNames returns the sorted names of the queues that have waiting retries, busy customer keys,
-// or consumers that hold back.
+// queueNames returns the sorted names of the queues that have waiting retries, busy or limited
+// customer keys, or consumers that hold back.
 func (d *Journal) queueNames() []string {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(d.retriesByQueue)), maps.Keys(d.heldKeysByQueue))
 	names = slices.AppendSeq(names, maps.Keys(d.busyByQueue))
+	names = slices.AppendSeq(names, maps.Keys(d.limitedByQueue))
 	for _, h := range d.holds {
 		names = append(names, h.Queue)
 	}
@@ -136,7 +138,7 @@ func (d *Journal) queueNames() []string {
 	return slices.Compact(names)
 }
 
-// NotedQueues returns the queues of the matching notes, holds, held or busy keys, and actions.
+// NotedQueues returns the queues of the matching notes, holds, customer keys and actions.
 func NotedQueues(j *ops.Journal, q ops.Query) []string {
 	queues := map[string]bool{}
 	for n := range j.History(q) {
@@ -153,6 +155,9 @@ func NotedQueues(j *ops.Journal, q ops.Query) []string {
 		queues[k.Queue] = true
 	}
 	for queue := range j.BusyKeys(q) {
+		queues[queue] = true
+	}
+	for queue := range j.LimitedKeys(q) {
 		queues[queue] = true
 	}
 	for _, a := range j.Actions(q) {

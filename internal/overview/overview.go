@@ -20,7 +20,7 @@ type Overview struct {
 	Waiting   Waiting
 	Queues    []Queue // those that need attention come first
 	HeldKeys  int
-	Busy      []string // a sentence for each queue with busy customer keys, which are not a problem
+	Busy      []string // sentences about the customer keys that are busy or at their limit, which is no problem
 	Unbound   []string // a sentence for each queue that is not bound, but has messages or failed ones
 	// HasRetries is true if the journal shows a waiting retry. HidesFailures is true if there is no
 	// journal, and messages wait that could be retries or held back.
@@ -52,7 +52,10 @@ func New(report *ops.Report, d *Journal, stats map[string]ops.Backlog, onlyQueue
 		ready += optional.OrZero(q.Ready)
 		o.HeldKeys += q.HeldKeys
 		if q.Busy.Waiting > 0 {
-			o.Busy = append(o.Busy, DescribeBusyKeys(q.Queue, q.Busy, MaxNamedKeys))
+			o.Busy = append(o.Busy, describeBusyKeys(q.Queue, q.Busy, MaxNamedKeys))
+		}
+		if q.Limited.Waiting > 0 {
+			o.Busy = append(o.Busy, describeLimitedKeys(q.Queue, q.Limited, MaxNamedKeys))
 		}
 		if messages := length(q.ConsumerQueue) + q.Delayed; q.Unbound && messages+optional.OrZero(q.Failed) > 0 {
 			o.Unbound = append(o.Unbound, q.Queue+" is not bound to the ladder, but has "+humanize.Count(int(messages), "message")+
@@ -109,6 +112,19 @@ func (o *Overview) IsHealthy() bool {
 	return queueProblems == 0 && o.Waiting.StuckWarning == "" && failedOrParked == 0
 }
 
+// WaitingKeys says which kinds of customer keys o.Busy describes.
+func (o *Overview) WaitingKeys() string {
+	hasBusy := slices.ContainsFunc(o.Queues, func(q Queue) bool { return q.Busy.Waiting > 0 })
+	hasLimited := slices.ContainsFunc(o.Queues, func(q Queue) bool { return q.Limited.Waiting > 0 })
+	switch {
+	case hasBusy && hasLimited:
+		return "keys that are busy or at their limit"
+	case hasLimited:
+		return "keys at their limit"
+	}
+	return "busy keys"
+}
+
 // Trend describes whether the total of ready messages is rising or falling.
 func (o *Overview) Trend() string {
 	switch {
@@ -117,7 +133,7 @@ func (o *Overview) Trend() string {
 	case optional.OrZero(o.Ready) < backlogThreshold && o.HeldKeys > 0:
 		return "not counting held keys"
 	case optional.OrZero(o.Ready) < backlogThreshold && len(o.Busy) > 0:
-		return "not counting busy keys"
+		return "not counting " + o.WaitingKeys()
 	case optional.OrZero(o.Ready) < backlogThreshold:
 		return "no backlog"
 	case o.Growth > 0:

@@ -37,7 +37,27 @@ func TestBusyKeysAreShownButAreNoTrouble(t *testing.T) {
 	assert.Equal(t, "not counting busy keys", o.Trend())
 	assert.Len(t, New(&ops.Report{}, d, nil, "").Queues, 1)
 	assert.Equal(t, `hooks has 39 busy keys, with about 2,100 messages waiting in the ladder: "a\x1b" (2,000), "" (50), and 37 more.`,
-		DescribeBusyKeys("hooks", busy, 2))
+		describeBusyKeys("hooks", busy, 2))
+}
+
+func TestKeysAtTheirLimitAreShownButAreNoTrouble(t *testing.T) {
+	t.Parallel()
+	limited := ops.BusyKeys{Waiting: 2000, Keys: []ops.BusyKey{{Key: "acme", Waiting: 1999}}, MoreKeys: 1}
+	d := &Journal{limitedByQueue: map[string]ops.BusyKeys{"hooks": limited}}
+	report := &ops.Report{Queues: []ops.ConsumerQueue{{Queue: "a"}, {Queue: "hooks"}}}
+	stats := map[string]ops.Backlog{"hooks": {}}
+	o := New(report, d, stats, "")
+	assert.True(t, o.IsHealthy())
+	assert.Equal(t, limited, o.Queues[0].Limited)
+	assert.Equal(t, "not counting keys at their limit", o.Trend())
+	assert.Equal(t, []string{`hooks has 2 keys at their limit, with about 2,000 messages waiting in the ladder: "acme" (1,999), and 1 more.`}, o.Busy)
+	assert.Len(t, New(&ops.Report{}, d, nil, "").Queues, 1)
+
+	d.busyByQueue = map[string]ops.BusyKeys{"hooks": {Waiting: 5, Keys: []ops.BusyKey{{Key: "shop", Waiting: 5}}}}
+	o = New(report, d, stats, "")
+	assert.Len(t, o.Busy, 2)
+	assert.Equal(t, 2005, o.Queues[0].Deferred())
+	assert.Equal(t, "not counting keys that are busy or at their limit", o.Trend())
 }
 
 func TestJournalNamesQueuesWithoutTheManagementAPI(t *testing.T) {

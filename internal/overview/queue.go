@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -23,6 +24,7 @@ type Queue struct {
 	HeldKeys int
 	Keys     []ops.HeldKey // the held-back customer keys that the journal names
 	Busy     ops.BusyKeys
+	Limited  ops.BusyKeys // the customer keys at their limit
 	Failed   *int64
 	now      time.Time
 }
@@ -83,6 +85,7 @@ func newQueues(report *ops.Report, d *Journal, stats map[string]ops.Backlog) (al
 			row.HeldKeys = d.heldKeysByQueue[q.Queue]
 			row.Keys = d.keysByQueue[q.Queue]
 			row.Busy = d.busyByQueue[q.Queue]
+			row.Limited = d.limitedByQueue[q.Queue]
 			if i := slices.IndexFunc(d.holds, func(h ops.Hold) bool { return h.Queue == q.Queue }); i >= 0 {
 				row.Hold = &d.holds[i]
 			}
@@ -197,16 +200,44 @@ func (q Queue) WhyItStandsStill() string {
 	return "It has " + messages + ", and its consumers have finished none in the last five minutes."
 }
 
-// DescribeBusyKeys describes a queue's busy customer keys in a sentence that names up to limit of
-// them.
-func DescribeBusyKeys(queue string, b ops.BusyKeys, limit int) string {
+// Deferred returns the number of messages that wait in the ladder because their customer keys are
+// busy or at their limit.
+func (q Queue) Deferred() int { return q.Busy.Waiting + q.Limited.Waiting }
+
+// DescribeWaitingKeys returns a sentence for each queue with busy customer keys, and then for each
+// with keys at their limit. A sentence names up to most keys.
+func DescribeWaitingKeys(j *ops.Journal, q ops.Query, most int) (sentences []string) {
+	busy := j.BusyKeys(q)
+	for _, queue := range slices.Sorted(maps.Keys(busy)) {
+		sentences = append(sentences, describeBusyKeys(queue, busy[queue], most))
+	}
+	limited := j.LimitedKeys(q)
+	for _, queue := range slices.Sorted(maps.Keys(limited)) {
+		sentences = append(sentences, describeLimitedKeys(queue, limited[queue], most))
+	}
+	return sentences
+}
+
+func describeBusyKeys(queue string, b ops.BusyKeys, most int) string {
+	keys := humanize.Count(len(b.Keys)+b.MoreKeys, "busy key")
+	return fmt.Sprintf("%s has %s, %s.", queue, keys, describeWaiting(b, most))
+}
+
+func describeLimitedKeys(queue string, b ops.BusyKeys, most int) string {
+	keys := "1 key at its limit"
+	if n := len(b.Keys) + b.MoreKeys; n != 1 {
+		keys = humanize.Number(n) + " keys at their limit"
+	}
+	return fmt.Sprintf("%s has %s, %s.", queue, keys, describeWaiting(b, most))
+}
+
+func describeWaiting(b ops.BusyKeys, most int) string {
 	var named []string
-	for _, k := range b.Keys[:min(len(b.Keys), limit)] {
+	for _, k := range b.Keys[:min(len(b.Keys), most)] {
 		named = append(named, fmt.Sprintf("%s (%s)", QuoteKey(k.Key), humanize.Number(k.Waiting)))
 	}
-	keys := len(b.Keys) + b.MoreKeys
-	return fmt.Sprintf("%s has %s, with about %s waiting in the ladder: %s.",
-		queue, humanize.Count(keys, "busy key"), humanize.Count(b.Waiting, "message"), ListKeys(named, keys))
+	list := ListKeys(named, len(b.Keys)+b.MoreKeys)
+	return fmt.Sprintf("with about %s waiting in the ladder: %s", humanize.Count(b.Waiting, "message"), list)
 }
 
 // urgency is a sort key that is higher for queues that need attention. Its second element orders
@@ -221,8 +252,8 @@ func (q Queue) urgency() []int64 {
 		return []int64{4, optional.OrZero(q.Ready)}
 	case q.HeldKeys > 0:
 		return []int64{3}
-	case q.Busy.Waiting > 0:
-		return []int64{2, int64(q.Busy.Waiting)}
+	case q.Deferred() > 0:
+		return []int64{2, int64(q.Deferred())}
 	case q.Retrying > 0 || optional.OrZero(q.Failed) > 0:
 		return []int64{1, int64(q.Retrying) + optional.OrZero(q.Failed)}
 	case q.Delayed > 0:
