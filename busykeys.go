@@ -113,6 +113,29 @@ func (r *busyReporter) add(key string, due time.Time, reason consume.DeferReason
 	}
 }
 
+// removeHurried stops counting a deferred message that an operator has made due. Its former due time
+// is unknown, and another replica may have counted it, so the key's latest message stands in for it.
+func (r *busyReporter) removeHurried(key string) {
+	if r == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	k := r.keys[key]
+	if k == nil || k.waiting() == 0 {
+		return
+	}
+	isOwn := func(backlog *keyBacklog) bool { return backlog == &k.forHandler || backlog == &k.forLimit }
+	for ; k.lastDue.After(time.Now()); k.lastDue = k.lastDue.Add(-time.Second) {
+		second := k.lastDue.Unix()
+		if i := slices.IndexFunc(r.due[second], isOwn); i >= 0 {
+			r.due[second][i].waiting--
+			r.due[second] = slices.Delete(r.due[second], i, i+1)
+			return
+		}
+	}
+}
+
 func (r *busyReporter) setHeld(key string, held bool) {
 	if r == nil {
 		return

@@ -43,6 +43,25 @@ func recordBusyKeys(t *testing.T, f func(w *recordedWorker)) (string, []journal.
 	return log.String(), notes[journal.Released]
 }
 
+func TestHurriedMessagesNoLongerCountAsWaiting(t *testing.T) {
+	t.Parallel()
+	_, notes := recordBusyKeys(t, func(w *recordedWorker) {
+		w.deferMessagesFor(consume.ForLimit, "acme", 100, 30*time.Minute)
+		w.deferMessagesFor(consume.ForLimit, "globex", 10, 30*time.Minute)
+		time.Sleep(5 * time.Second)
+		w.deferMessagesFor(consume.ForLimit, "acme", 3, 15*time.Second)
+		hurried := amqp.Delivery{Exchange: w.worker.ladder.DeliveryExchange(), Body: []byte("acme"), Headers: amqp.Table{wire.HeaderDeferred: true}}
+		hurried.RoutingKey = strings.Repeat("0.", w.worker.ladder.config.Levels) + w.worker.ladder.RetryDestination("work")
+		wire.SetHurried(hurried.Headers)
+		for range 100 {
+			w.Receive(&hurried, poison.Suspicion{}).Arrival()
+		}
+		time.Sleep(time.Hour)
+	})
+	assert.Equal(t, map[string]int{"acme": 3, "globex": 10}, notes[1].Busy)
+	assert.Equal(t, map[string]int{"globex": 10}, notes[2].Busy)
+}
+
 func TestBusyKeyIsCountedByDueTime(t *testing.T) {
 	t.Parallel()
 	log, notes := recordBusyKeys(t, func(w *recordedWorker) {

@@ -133,6 +133,9 @@ func (r *receivedMessage) Arrival() gate.Arrival {
 	if r.past.deferred {
 		a.DeferredUntil = r.delivery.NotBefore
 	}
+	if r.past.deferred && a.Hurried {
+		r.worker.busy.removeHurried(r.key)
+	}
 	return a
 }
 
