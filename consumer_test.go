@@ -91,10 +91,15 @@ func TestConsumerLogsItsStart(t *testing.T) {
 	var log strings.Builder
 	l, connection := small(t), connectionTo("amqp://127.0.0.1:1")
 	connection.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{Connection: connection, Queue: "shop", Destinations: []string{"reminder", "refund"}})
+	c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
+		Connection:   connection,
+		Queue:        "shop",
+		Destinations: []string{"reminder", "refund"},
+		Bindings:     []ladder.ExchangeBinding{{Exchange: "events", Key: "order.#"}},
+	})
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	require.Error(t, c.Run(ctx, ladder.Mux{}.Handle))
-	assert.Contains(t, log.String(), `INFO msg="ladder: consumer starts" ladder=`+l.String()+` queue=shop destinations="[reminder refund]"`)
+	assert.Contains(t, log.String(), `INFO msg="ladder: consumer starts" ladder=`+l.String()+` queue=shop destinations="[reminder refund]" bindings="[order.# on exchange events]"`)
 }

@@ -117,8 +117,11 @@ func groupByExchange(bindings []ExchangeBinding) (exchanges []binder.Exchange) {
 
 // sources describes the messages that a consumer asks for: its destinations and its bindings.
 func (c ConsumerConfig) sources() []string {
-	sources := slices.Clone(c.Destinations)
-	for _, b := range c.Bindings {
+	return slices.Concat(c.Destinations, describeBindings(c.Bindings))
+}
+
+func describeBindings(bindings []ExchangeBinding) (sources []string) {
+	for _, b := range bindings {
 		source := fmt.Sprintf("%s on exchange %s", b.Key, b.Exchange)
 		if len(b.Arguments) > 0 {
 			source += fmt.Sprint(" with ", b.Arguments)
