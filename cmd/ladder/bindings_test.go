@@ -1,16 +1,21 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/await"
+	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/internal/version"
 )
 
@@ -174,6 +179,38 @@ func TestPermissionsForBindings(t *testing.T) {
 	assert.ErrorContains(t, channel(t, consumer.url).QueueBind("mailer", "#", "shop.events", false, nil), "ACCESS_REFUSED")
 
 	h.as("permissions operator --queue mailer", mailerBindings...).do("declare --consumer mailer", mailerBindings...)
+}
+
+func TestAConsumerStartsWithThePermissionsThatItSuggests(t *testing.T) {
+	t.Parallel()
+	h := newEventsHost(t)
+	l, err := ladder.New(ladder.Config{Levels: 2, Unit: 100 * time.Millisecond})
+	require.NoError(t, err)
+	// run returns nil once the consumer is ready.
+	run := func(url string) error {
+		c, err := ladder.NewConsumer(l, ladder.ConsumerConfig{
+			Connection: &ladder.Connection{URLs: []string{url}},
+			Queue:      "mailer",
+			Bindings:   []ladder.ExchangeBinding{{Exchange: "shop.events", Key: "order.#"}, {Exchange: "jobs"}, {Exchange: "jobs", Kind: "direct"}},
+		})
+		require.NoError(t, err)
+		ctx, cancel := context.WithCancel(testwait.Context(t))
+		defer cancel()
+		go func() {
+			if await.Signal(ctx, c.Ready()) {
+				cancel()
+			}
+		}()
+		err = c.Run(ctx, func(context.Context, *ladder.Delivery) error { return nil })
+		require.NotErrorIs(t, ctx.Err(), context.DeadlineExceeded)
+		return err
+	}
+	for _, tooFew := range []string{"permissions publisher", "permissions consumer --queue mailer"} {
+		err := run(h.as(tooFew).url)
+		require.ErrorIs(t, err, ladder.ErrAccessRefused)
+		suggested := h.suggestion(ran{err: err.Error()})
+		assert.NoError(t, run(h.as("", suggested...).url), suggested)
+	}
 }
 
 func TestAPassiveConsumerGetsNoPermissionsForBindings(t *testing.T) {

@@ -39,7 +39,7 @@ type exchangeState struct {
 	problem error // the last reason that the user must remove; nil once the queue is bound
 }
 
-var errAwaitsExchange = errors.New("waiting for it: check the name, declare the exchange, or set Kind in Bindings")
+var errAwaitsExchange = fmt.Errorf("waiting for it: %w, or name its kind in the binding", suggest.ErrUsersExchange)
 
 // ExchangesBound returns a channel that is closed when the queue is first bound to all of the
 // user's exchanges.
@@ -175,11 +175,11 @@ func (b *Binder) buildExchange(ctx context.Context, on *session.Session, e Excha
 	switch {
 	case isExchangeMissing(err) && isForbidden:
 		err = declare.WrapError("declare exchange "+e.Name, declared)
-		return suggest.WithAdvice(err, "the user needs configure permission for that exchange")
+		return fmt.Errorf("%w; the user needs configure permission for that exchange", err)
 	case isExchangeMissing(err):
-		return suggest.WithoutCommand(fmt.Errorf("%w: exchange %s; %w", session.ErrMissing, e.Name, errAwaitsExchange))
+		return fmt.Errorf("%w: exchange %s; %w", session.ErrMissing, e.Name, errAwaitsExchange)
 	case errors.Is(err, session.ErrAccessRefused):
-		return suggest.WithAdvice(err, "the user needs read permission for that exchange, and its topic permissions must allow the keys")
+		return fmt.Errorf("%w; the user needs read permission for that exchange, and its topic permissions must allow the keys", err)
 	}
 	return err
 }
@@ -262,7 +262,8 @@ func (b *Binder) recordExchange(i int, err error) {
 	case problem == nil && before != nil:
 		b.config.Logger.Info("ladder: queue is now bound to the exchange", attributes...)
 	case fmt.Sprint(problem) != fmt.Sprint(before):
-		b.config.Logger.Error("ladder: cannot bind the queue to an exchange, and keeps trying", append(attributes, "error", problem)...)
+		attributes = append(attributes, "error", problem)
+		b.config.Logger.Error("ladder: cannot bind the queue to an exchange, and keeps trying", b.config.Hints.Attributes(problem, attributes...)...)
 	}
 	if allBound {
 		b.closeExchangesBound()

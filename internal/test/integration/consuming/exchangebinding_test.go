@@ -158,6 +158,7 @@ func TestMissingExchangeHoldsUpNothingElse(t *testing.T) {
 			assert.Equal(t, "retried", fixture.Receive(t, s.calls))
 			require.ErrorIs(t, c.Healthy(), ladder.ErrTopologyMissing)
 			require.ErrorContains(t, c.Healthy(), "exchange "+missing+"; waiting for it")
+			assert.NotContains(t, c.Healthy().Error(), "try `", "no command declares the exchange")
 			select {
 			case <-c.Ready():
 				assert.Fail(t, "the consumer is ready without its binding")
@@ -289,6 +290,7 @@ func TestBindingsNeedPermissions(t *testing.T) {
 			require.ErrorIs(t, err, ladder.ErrAccessRefused)
 			require.ErrorContains(t, err, "exchange shop")
 			assert.ErrorContains(t, err, "the user needs "+c.refusal+" permission for that exchange")
+			assert.ErrorContains(t, err, `permissions consumer --queue billing --binding 'billing={"exchange":"shop"`)
 		})
 	}
 }
