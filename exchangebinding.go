@@ -51,21 +51,20 @@ func (l *Ladder) copyBindings(given []ExchangeBinding) ([]ExchangeBinding, error
 	bindings := slices.Clone(given)
 	kinds := map[string]string{}
 	for i, b := range bindings {
-		field := fmt.Sprintf("Bindings[%d].", i)
-		if err := l.checkBinding(field, b); err != nil {
+		if err := l.checkBinding(b); err != nil {
 			return nil, err
 		}
 		if b.Kind != "" {
 			if earlier := kinds[b.Exchange]; earlier != "" && earlier != b.Kind {
-				return nil, invalidConfig(field+"Kind", quote(b.Kind), "an earlier binding gives exchange %s the Kind %q", quote(b.Exchange), earlier)
+				return nil, invalidConfig(b.field("kind"), quote(b.Kind), "another binding names the kind %q", earlier)
 			}
 			kinds[b.Exchange] = b.Kind
 		}
-		arguments, err := copyArguments(field+"Arguments", b.Arguments)
+		arguments, err := copyArguments(b.field("arguments"), b.Arguments)
 		if err != nil {
 			return nil, err
 		}
-		if err := checkArgumentsSize(field+"Arguments", arguments); err != nil {
+		if err := checkArgumentsSize(b.field("arguments"), arguments); err != nil {
 			return nil, err
 		}
 		bindings[i].Arguments = arguments
@@ -73,29 +72,37 @@ func (l *Ladder) copyBindings(given []ExchangeBinding) ([]ExchangeBinding, error
 	return bindings, nil
 }
 
-// checkBinding checks a binding. The prefix begins the names of its fields in an error.
-func (l *Ladder) checkBinding(prefix string, b ExchangeBinding) error {
+// bindingSubject begins the errors about a binding. They avoid Go's names, because the binding can
+// come from a flag of the ladder command.
+const bindingSubject = "binding to exchange"
+
+// field returns the name of one of the binding's fields for an error.
+func (b ExchangeBinding) field(name string) string {
+	return fmt.Sprintf("%s %s: %s", bindingSubject, quote(b.Exchange), name)
+}
+
+func (l *Ladder) checkBinding(b ExchangeBinding) error {
 	// The names of some of a ladder's exchanges begin with "~", so that they sort last.
 	hasLaddersName := strings.HasPrefix(strings.TrimPrefix(b.Exchange, "~"), l.prefix+".")
 	mode, hasMode := b.Arguments["x-match"]
 	knownMode := slices.Contains([]any{"all", "any", "all-with-x", "any-with-x"}, mode)
 	switch {
 	case b.Exchange == "" || b.Exchange == "amq.default":
-		return invalidConfig(prefix+"Exchange", quote(b.Exchange), "must name an exchange, because RabbitMQ allows no binding to the default exchange")
+		return invalidConfig(bindingSubject, quote(b.Exchange), "must name an exchange, because RabbitMQ allows no binding to the default exchange")
 	case len(b.Exchange) > table.MaxShortString:
-		return invalidConfig(prefix+"Exchange", quote(b.Exchange), "must have 1 to %d bytes", table.MaxShortString)
-	case hasLaddersName || l.isLadderObject(b.Exchange):
-		return invalidConfig(prefix+"Exchange", quote(b.Exchange), "must not belong to a ladder, whose messages would bypass the entry queue: use Destinations")
+		return invalidConfig(bindingSubject, quote(b.Exchange), "must have 1 to %d bytes", table.MaxShortString)
+	case hasLaddersName || b.Exchange == l.unroutable || l.isLadderObject(b.Exchange):
+		return invalidConfig(bindingSubject, quote(b.Exchange), "must not belong to a ladder, whose messages would bypass the entry queue: bind the queue to a destination instead")
 	case b.Kind != "" && !declare.IsBuiltInKind(b.Kind):
-		return invalidConfig(prefix+"Kind", quote(b.Kind), `must be "topic", "direct", "fanout" or "headers"; for a plugin's type, leave Kind empty and declare the exchange yourself`)
+		return invalidConfig(b.field("kind"), quote(b.Kind), `must be "topic", "direct", "fanout" or "headers"; for a plugin's type, omit the kind and declare the exchange yourself`)
 	case b.Kind != "" && strings.HasPrefix(b.Exchange, "amq."):
-		return invalidConfig(prefix+"Kind", quote(b.Kind), `must be empty for exchange %s, because only RabbitMQ declares names that begin with "amq."`, quote(b.Exchange))
+		return invalidConfig(b.field("kind"), quote(b.Kind), `must be omitted, because only RabbitMQ declares names that begin with "amq."`)
 	case len(b.Key) > table.MaxShortString || !utf8.ValidString(b.Key):
-		return invalidConfig(prefix+"Key", quote(b.Key), "must be valid UTF-8 of at most %d bytes", table.MaxShortString)
+		return invalidConfig(b.field("key"), quote(b.Key), "must be valid UTF-8 of at most %d bytes", table.MaxShortString)
 	case hasMode && !knownMode:
-		return invalidConfig(prefix+"Arguments", `"x-match"`, `is %v: must be "all", "any", "all-with-x" or "any-with-x"`, mode)
+		return invalidConfig(b.field("arguments"), `"x-match"`, `is %v: must be "all", "any", "all-with-x" or "any-with-x"`, mode)
 	}
-	return checkCharacters(prefix+"Exchange", b.Exchange)
+	return checkCharacters(bindingSubject, b.Exchange)
 }
 
 // groupByExchange returns the exchanges of validated bindings, in the order of their first use.

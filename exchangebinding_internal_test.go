@@ -29,7 +29,7 @@ func TestInvalidBindings(t *testing.T) {
 		binding ExchangeBinding
 		says    string
 	}{
-		{ExchangeBinding{}, `Bindings[1].Exchange "": must name an exchange`},
+		{ExchangeBinding{}, `binding to exchange "": must name an exchange`},
 		{ExchangeBinding{Exchange: "amq.default"}, `"amq.default": must name an exchange`},
 		{ExchangeBinding{Exchange: long}, "(256 bytes): must have 1 to 255 bytes"},
 		{ExchangeBinding{Exchange: "shop\n"}, "must have no control characters"},
@@ -37,13 +37,13 @@ func TestInvalidBindings(t *testing.T) {
 		{ExchangeBinding{Exchange: l.unroutable}, "must not belong to a ladder"},
 		{ExchangeBinding{Exchange: "~" + l.prefix + ".any"}, "must not belong to a ladder"},
 		{ExchangeBinding{Exchange: "other.10x1s.delivery"}, "must not belong to a ladder"},
-		{ExchangeBinding{Exchange: "news", Kind: "Topic"}, `Kind "Topic": must be "topic", "direct"`},
-		{ExchangeBinding{Exchange: "news", Kind: "x-consistent-hash"}, "for a plugin's type, leave Kind empty"},
-		{ExchangeBinding{Exchange: "shop", Kind: "direct"}, `Kind "direct": an earlier binding gives exchange "shop" the Kind "topic"`},
-		{ExchangeBinding{Exchange: "amq.topic", Kind: "topic"}, `must be empty for exchange "amq.topic"`},
+		{ExchangeBinding{Exchange: "news", Kind: "Topic"}, `binding to exchange "news": kind "Topic": must be "topic", "direct"`},
+		{ExchangeBinding{Exchange: "news", Kind: "x-consistent-hash"}, "for a plugin's type, omit the kind"},
+		{ExchangeBinding{Exchange: "shop", Kind: "direct"}, `"shop": kind "direct": another binding names the kind "topic"`},
+		{ExchangeBinding{Exchange: "amq.topic", Kind: "topic"}, `"amq.topic": kind "topic": must be omitted`},
 		{ExchangeBinding{Exchange: "shop", Key: long}, "(256 bytes): must be valid UTF-8 of at most 255 bytes"},
-		{withArgument("tags", []string{"a"}), `Arguments "tags": "tags": type []string is not supported`},
-		{withArgument("text", strings.Repeat("x", 4000)), "Arguments of 4014 bytes: must have at most 3072"},
+		{withArgument("tags", []string{"a"}), `arguments "tags": "tags": type []string is not supported`},
+		{withArgument("text", strings.Repeat("x", 4000)), "arguments of 4014 bytes: must have at most 3072"},
 		{withArgument("x-match", "All"), `"x-match": is All: must be "all"`},
 		{withArgument("x-match", []any{"all"}), `"x-match": is [all]`},
 	} {
@@ -57,6 +57,13 @@ func TestInvalidBindings(t *testing.T) {
 	_, err = NewConsumer(l, passive)
 	require.ErrorIs(t, err, ErrInvalidConfig)
 	assert.ErrorContains(t, err, "Bindings")
+}
+
+func TestNoBindingToTheParkingExchangeOfAnotherFormat(t *testing.T) {
+	t.Parallel()
+	l := NServiceBusV2()
+	_, err := NewConsumer(l, bindingConfig(ExchangeBinding{Exchange: l.UnroutableExchange()}))
+	assert.ErrorContains(t, err, "must not belong to a ladder")
 }
 
 func TestBindingsAreCopied(t *testing.T) {

@@ -1,11 +1,11 @@
 package ops
 
 import (
+	"fmt"
 	"math"
 	"testing"
 	"time"
 
-	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -24,11 +24,17 @@ func TestArgumentsOfABindingKeepTheirType(t *testing.T) {
 	file, err := definitions(arguments)
 	require.NoError(t, err)
 	assert.Contains(t, string(file), `"rate": 2.0`)
-	assert.Equal(t, amqp.Table{"id": int64(math.MaxInt), "rate": 2.0}, argumentsForAMQP(arguments))
+	assert.Contains(t, string(file), fmt.Sprint(`"id": `, math.MaxInt))
 	assert.Equal(t, map[string]any{"id": math.MaxInt, "rate": 2.0}, arguments, "the caller's map is unchanged")
 
-	for _, value := range []any{nil, time.Now(), []byte("a"), math.NaN(), "\xff"} {
+	for _, value := range []float64{math.NaN(), math.Inf(1)} {
 		_, err := definitions(map[string]any{"a": value})
 		assert.ErrorIs(t, err, ladder.ErrInvalidConfig, value)
+	}
+	for _, value := range []any{nil, time.Now(), []byte("a"), "\xff"} {
+		_, err := definitions(map[string]any{"a": value})
+		assert.ErrorIs(t, err, ladder.ErrInvalidConfig, value)
+		_, err = Permissions{}.WithBindings(l, []ladder.ExchangeBinding{{Exchange: "facts", Arguments: map[string]any{"a": value}}})
+		assert.NoError(t, err, "only a file has this limit")
 	}
 }

@@ -18,8 +18,9 @@ type bindingFlag struct {
 }
 
 const bindingHelp = `A --binding has the name of a queue, and a JSON object with the fields "exchange", "kind", "key" and "arguments". Only
-"exchange" is required. The kind is direct, fanout, topic, headers, or that of a plugin. The arguments are strings, numbers or
-booleans, which keep their type: "7" does not match a header with the number 7.`
+"exchange" is required. The kind is direct, fanout, topic or headers. Omit it for a plugin's type, and for RabbitMQ's own exchanges,
+such as amq.topic. The arguments are strings, numbers or booleans, which keep their type: "7" does not match a header with the
+number 7.`
 
 // bindings returns the values of --binding by queue. Each queue must be among the given ones, which
 // come from queueFlag, so that a misspelled name is noticed.

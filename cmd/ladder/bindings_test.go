@@ -23,7 +23,7 @@ import (
 var mailerBindings = []string{
 	`--binding=mailer={"exchange":"shop.events","key":"order.#"}`,
 	`--binding=mailer={"exchange":"shop.events"}`,
-	`--binding=mailer={"exchange":"amq.direct","kind":"direct","key":"welcome"}`,
+	`--binding=mailer={"exchange":"amq.direct","key":"welcome"}`,
 	`--binding=mailer={"exchange":"Shop:Jobs","key":"a,b;c:d={e} #*\\\"<\n\u0085ü"}`,
 	`--binding=mailer={"exchange":"Shop:Jobs","kind":"direct"}`,
 	`--binding=mailer={"exchange":"Shop:Jobs","kind":"direct"}`,
@@ -86,11 +86,10 @@ func TestDeclareAndAnImportMakeTheSameBindings(t *testing.T) {
 	}
 }
 
-func TestABindingKeepsAnExistingExchange(t *testing.T) {
+func TestAnImportKeepsAnExistingExchange(t *testing.T) {
 	t.Parallel()
 	h := newEventsHost(t)
 	const binding = `--binding=mailer={"exchange":"shop.events","kind":"direct","key":"order.*"}`
-	h.do("declare --consumer mailer", binding)
 	h.api(http.MethodPost, "definitions", "", h.do("definitions --vhost= --consumer mailer", binding).out)
 	assert.True(t, h.reachesMailer("shop.events", "order.placed", nil), "it is still a topic exchange")
 }
@@ -102,18 +101,43 @@ func TestDeclareConnectsTheExchangeOfABinding(t *testing.T) {
 	assert.True(t, h.reachesMailer("jobs", "", nil))
 }
 
-func TestDeclareChangesNothingWithoutTheExchangeOfABinding(t *testing.T) {
+func TestOneConsumerNamesTheKindForAll(t *testing.T) {
+	t.Parallel()
+	h := newEventsHost(t)
+	const line = "declare --consumer mailer --consumer audit"
+	const fanout = `--binding=audit={"exchange":"jobs","kind":"fanout"}`
+	r := h.run(line, `--binding=mailer={"exchange":"jobs","kind":"topic"}`, fanout)
+	assert.Contains(t, unwrapped(r.err), `kind "topic": another binding names the kind "fanout"`)
+
+	h.do(line, `--binding=mailer={"exchange":"jobs"}`, fanout)
+	assert.True(t, h.reachesMailer("jobs", "", nil))
+}
+
+func TestDeclareNeedsConfigurePermissionOnlyForAMissingExchange(t *testing.T) {
+	t.Parallel()
+	h := newEventsHost(t)
+	reader := h.as("permissions operator --queue mailer", `--binding=mailer={"exchange":"jobs"}`, mailerBindings[0])
+	r := reader.run("declare --consumer mailer", `--binding=mailer={"exchange":"jobs","kind":"fanout"}`)
+	assert.Equal(t, exitFailed, r.code)
+	assert.Contains(t, unwrapped(r.err), "the user needs configure permission for that exchange")
+
+	reader.do("declare --consumer mailer", `--binding=mailer={"exchange":"shop.events","kind":"topic","key":"#"}`)
+	assert.True(t, h.reachesMailer("shop.events", "order.placed", nil))
+}
+
+func TestDeclareChangesNothingIfAnExchangeIsMissingOrDiffers(t *testing.T) {
 	t.Parallel()
 	h := newEventsHost(t)
 	before := h.objects()
 	r := h.run("declare --consumer mailer",
 		`--binding=mailer={"exchange":"jobs","kind":"fanout"}`, `--binding=mailer={"exchange":"typo"}`)
 	assert.Equal(t, exitFailed, r.code)
-	assert.Regexp(t, `exchange "typo" .* check the name, declare that exchange first, or name its kind`, unwrapped(r.err))
+	assert.Regexp(t, `exchange typo; check the name, or declare that exchange first, or name its kind`, unwrapped(r.err))
 
-	r = h.run("declare --consumer mailer", `--binding=mailer={"exchange":"jobs","kind":"x-unknown"}`)
+	r = h.run("declare --consumer mailer",
+		`--binding=mailer={"exchange":"jobs","kind":"fanout"}`, `--binding=mailer={"exchange":"shop.events","kind":"direct"}`)
 	assert.Equal(t, exitUsage, r.code)
-	assert.Regexp(t, `"jobs": the broker has no kind "x-unknown": .* plugin`, unwrapped(r.err))
+	assert.Contains(t, unwrapped(r.err), `exchange shop.events has the type "topic", but a binding names the kind "direct"`)
 	assert.Equal(t, before, h.objects())
 }
 
@@ -123,22 +147,18 @@ func TestDeclareBindsAnAutoDeleteExchangeOnlyWhereThatIsSafe(t *testing.T) {
 	t.Parallel()
 	h := newEventsHost(t)
 	require.NoError(t, h.ch.ExchangeDeclare("brief", "topic", true, true, false, false, nil))
-	withoutAPI := []string{"--management-url="}
 	for _, c := range []struct {
 		binding string
-		flags   []string
 		refusal string // on the versions that can break an exchange
 	}{
-		{`{"exchange":"brief"}`, nil, "is auto-delete"},
-		{`{"exchange":"brief","kind":"topic"}`, nil, "is auto-delete"},
-		{`{"exchange":"brief","kind":"topic"}`, withoutAPI, "may be auto-delete"},
-		{`{"exchange":"shop.events"}`, withoutAPI, "may be auto-delete"},
-		{`{"exchange":"shop.events","kind":"topic"}`, withoutAPI, ""},
-		{`{"exchange":"shop.events","kind":"x-unknown"}`, nil, ""},
-		{`{"exchange":"amq.topic"}`, withoutAPI, ""},
+		{`{"exchange":"brief"}`, "is auto-delete"},
+		{`{"exchange":"brief","kind":"topic"}`, "is auto-delete"},
+		{`{"exchange":"shop.events"}`, ""},
+		{`{"exchange":"shop.events","kind":"topic"}`, ""},
+		{`{"exchange":"amq.topic"}`, ""},
 	} {
 		before := h.exported()
-		r := h.run("declare --consumer mailer --binding mailer="+c.binding, c.flags...)
+		r := h.run("declare --consumer mailer --binding mailer="+c.binding, "--management-url=")
 		if c.refusal == "" || !version.MayBreakExchanges(h.broker.Version()) {
 			assert.Equal(t, exitOK, r.code, r.err)
 			continue
@@ -235,22 +255,24 @@ func TestWrongBindings(t *testing.T) {
 		`q={"exchange":"e","routing_key":"k"}`: `"routing_key"`,
 		`q={"exchange":"e","key":1}`:           `must have the form`,
 		`q={"exchange":"e"} {}`:                `must have the form`,
-		`q={}`:                                 `exchange "": RabbitMQ allows no binding to the default exchange`,
+		`q={}`:                                 `exchange "": must name an exchange, because RabbitMQ allows no binding to the default exchange`,
 		`q={"exchange":"amq.default"}`:         `default exchange`,
 		`q={"exchange":"a\nb"}`:                `control characters`,
-		`q={"exchange":"` + long + `"}`:        `at most 255 bytes`,
+		`q={"exchange":"` + long + `"}`:        `1 to 255 bytes`,
 
-		`q={"exchange":"ladder.25x1s.delivery"}`:  `must not belong to the ladder`,
-		`q={"exchange":"~ladder.25x1s.anything"}`: `must not belong to the ladder`,
-		`q={"exchange":"e","kind":"Topic"}`:       `kind "Topic": must be direct, fanout, topic or headers`,
-		`q={"exchange":"first","kind":"fanout"}`:  `kind "fanout": another binding names the kind "topic"`,
-		`q={"exchange":"e","key":"` + long + `"}`: `at most 255 bytes`,
+		`q={"exchange":"ladder.25x1s.delivery"}`:    `must not belong to a ladder`,
+		`q={"exchange":"~ladder.25x1s.anything"}`:   `must not belong to a ladder`,
+		`q={"exchange":"e","kind":"Topic"}`:         `kind "Topic": must be "topic", "direct", "fanout" or "headers"`,
+		`q={"exchange":"e","kind":"x-random"}`:      `for a plugin's type, omit the kind`,
+		`q={"exchange":"amq.topic","kind":"topic"}`: `kind "topic": must be omitted`,
+		`q={"exchange":"first","kind":"fanout"}`:    `kind "fanout": another binding names the kind "topic"`,
+		`q={"exchange":"e","key":"` + long + `"}`:   `at most 255 bytes`,
 
 		`q={"exchange":"e","arguments":{"a":[1]}}`:                 `argument "a": must be a string, a number or a boolean`,
 		`q={"exchange":"e","arguments":{"a":null}}`:                `argument "a": must be a string, a number or a boolean`,
 		`q={"exchange":"e","arguments":{"a":9223372036854775808}}`: `argument "a": 9223372036854775808 must fit into 64 bits`,
-		`q={"exchange":"e","arguments":{"x-match":"some"}}`:        `argument "x-match": must be all, any`,
-		`q={"exchange":"e","arguments":{"` + long + `":1}}`:        `at most 255 bytes`,
+		`q={"exchange":"e","arguments":{"x-match":"some"}}`:        `"x-match": is some: must be "all", "any"`,
+		`q={"exchange":"e","arguments":{"` + long + `":1}}`:        `AMQP allows 255`,
 	} {
 		for _, line := range commands {
 			r := command(t, slices.Concat(line, []string{"--binding", `q={"exchange":"first","kind":"topic"}`, "--binding", binding})...)

@@ -28,7 +28,7 @@ type Config struct {
 	Ladder       Ladder
 	Target       route.Target
 	Destinations []string
-	Exchanges    []Exchange // the user's exchanges; only a consumer binds its queue to them
+	Exchanges    []Exchange // the user's exchanges; only Start and KeepBound use them
 	HasEntries   bool       // the ladder has entry queues
 	Classic      bool       // the levels wait for no confirms, so no queue can stop them
 	Passive      bool       // the consumer declares and binds nothing

@@ -39,7 +39,11 @@ type exchangeState struct {
 	problem error // the last reason that the user must remove; nil once the queue is bound
 }
 
-var errAwaitsExchange = fmt.Errorf("waiting for it: %w, or name its kind in the binding", suggest.ErrUsersExchange)
+// The advice in the error about a missing exchange. A consumer waits for it, but an operator fails.
+var (
+	errNoExchange     = fmt.Errorf("%w, or name its kind in the binding", suggest.ErrUsersExchange)
+	errAwaitsExchange = fmt.Errorf("waiting for it: %w", errNoExchange)
+)
 
 // ExchangesBound returns a channel that is closed when the queue is first bound to all of the
 // user's exchanges.
@@ -122,10 +126,9 @@ func (s exchangeState) isMissing() bool { return errors.Is(s.problem, errAwaitsE
 func (b *Binder) keepExchangeBound(ctx context.Context, on *session.Session, i int, r roundKind) {
 	e := b.config.Exchanges[i]
 	background := session.InBackground(ctx)
-	lookFor := func() error { return sendToExchange(background, on, e, declare.ExchangeExistsRequest(e.Name)) }
 	switch s := b.exchangeState(i); {
 	case s.isMissing():
-		if e.Kind == "" && isExchangeMissing(lookFor()) {
+		if e.Kind == "" && isExchangeMissing(e.lookFor(background, on)) {
 			return
 		}
 	case r == pollRound:
@@ -133,9 +136,9 @@ func (b *Binder) keepExchangeBound(ctx context.Context, on *session.Session, i i
 	case s.bound:
 		var err error
 		if r == renewalRound {
-			err = b.bindToExchange(background, on, e)
+			err = e.Bind(background, on, b.queue.Name)
 		} else {
-			err = lookFor()
+			err = e.lookFor(background, on)
 		}
 		if err == nil {
 			return
@@ -153,35 +156,67 @@ func (b *Binder) keepExchangeBound(ctx context.Context, on *session.Session, i i
 
 // buildExchange declares an exchange if it has a Kind, and binds the queue to it.
 func (b *Binder) buildExchange(ctx context.Context, on *session.Session, e Exchange) error {
-	var declared error
-	if e.Kind != "" {
-		declared = sendToExchange(ctx, on, e, declare.DurableExchangeRequest(e.Name, e.Kind))
+	forbidden, err := e.prepare(ctx, on, b.config.ErrInvalidConfig)
+	if err != nil {
+		return err
 	}
-	argument, _, got, differs := declare.ParseDifference(declared)
-	differs = differs || errors.Is(declared, session.ErrRefusalLost)
-	isForbidden := errors.Is(session.Explain(declared), session.ErrAccessRefused)
+	err = e.Bind(ctx, on, b.queue.Name)
 	switch {
-	case argument == "type":
-		return fmt.Errorf("%w: Bindings: exchange %s has %s, but Kind is %q: correct Kind, or leave it empty",
-			b.config.ErrInvalidConfig, e.Name, describeKind(got), e.Kind)
-	case declared != nil && !differs && !isForbidden:
-		return declare.WrapError("declare exchange "+e.Name, declared)
-	case e.Kind == "" || differs:
-		if err := b.refuseAutoDelete(ctx, on, e.Name); err != nil {
+	case !isExchangeMissing(err):
+		return err
+	case forbidden != nil:
+		return forbidden
+	}
+	return e.missing(errAwaitsExchange)
+}
+
+// PrepareExchanges declares the missing exchanges for an operator, who then calls [Exchange.Bind].
+// It declares none if one of them has no Kind, or if an existing one is unsuitable. In the second
+// case, the error wraps errInvalidConfig.
+func PrepareExchanges(ctx context.Context, on *session.Session, exchanges []Exchange, errInvalidConfig error) error {
+	var missing []Exchange
+	for _, e := range exchanges {
+		switch err := e.lookFor(ctx, on); {
+		case isExchangeMissing(err) && e.Kind == "":
+			return e.missing(errNoExchange)
+		case isExchangeMissing(err):
+			missing = append(missing, e)
+		// RabbitMQ 4.3.0 answers only with configure permission, which a binding does not need.
+		case err == nil, isAccessRefused(err):
+			if _, err := e.prepare(ctx, on, errInvalidConfig); err != nil {
+				return err
+			}
+		default:
+			return declare.WrapError("look for exchange "+e.Name, err)
+		}
+	}
+	for _, e := range missing {
+		if err := cmp.Or(e.prepare(ctx, on, errInvalidConfig)); err != nil {
 			return err
 		}
 	}
-	err := b.bindToExchange(ctx, on, e)
-	switch {
-	case isExchangeMissing(err) && isForbidden:
-		err = declare.WrapError("declare exchange "+e.Name, declared)
-		return fmt.Errorf("%w; the user needs configure permission for that exchange", err)
-	case isExchangeMissing(err):
-		return fmt.Errorf("%w: exchange %s; %w", session.ErrMissing, e.Name, errAwaitsExchange)
-	case errors.Is(err, session.ErrAccessRefused):
-		return fmt.Errorf("%w; the user needs read permission for that exchange, and its topic permissions must allow the keys", err)
+	return nil
+}
+
+// prepare declares the exchange if it has a Kind, and checks that an existing one is suitable. If
+// the user may not declare the exchange, forbidden says so. That matters only if it is missing.
+func (e Exchange) prepare(ctx context.Context, on *session.Session, errInvalidConfig error) (forbidden, err error) {
+	if e.Kind == "" {
+		return nil, e.refuseAutoDelete(ctx, on, errInvalidConfig)
 	}
-	return err
+	err = e.send(ctx, on, declare.DurableExchangeRequest(e.Name, e.Kind))
+	argument, _, got, differs := declare.ParseDifference(err)
+	err = declare.WrapError("declare exchange "+e.Name, err)
+	switch {
+	case argument == "type":
+		return nil, fmt.Errorf("%w: exchange %s has %s, but a binding names the kind %q: correct the kind, or omit it",
+			errInvalidConfig, e.Name, describeKind(got), e.Kind)
+	case differs || errors.Is(err, session.ErrRefusalLost):
+		return nil, e.refuseAutoDelete(ctx, on, errInvalidConfig)
+	case isAccessRefused(err):
+		return fmt.Errorf("%w; the user needs configure permission for that exchange", err), nil
+	}
+	return nil, err
 }
 
 // describeKind takes "" for a type that the broker has cut from its error.
@@ -195,33 +230,49 @@ func describeKind(kind string) string {
 // refuseAutoDelete returns an error if a binding from the exchange could damage the broker. A
 // [route.Guard] is no remedy here. It needs write permission, and it would match messages of a
 // fanout or headers exchange, which then miss their alternate exchange.
-func (b *Binder) refuseAutoDelete(ctx context.Context, on *session.Session, exchange string) error {
-	if !version.MayBreakExchanges(on.Version()) || strings.HasPrefix(exchange, "amq.") {
+func (e Exchange) refuseAutoDelete(ctx context.Context, on *session.Session, errInvalidConfig error) error {
+	if !version.MayBreakExchanges(on.Version()) || strings.HasPrefix(e.Name, "amq.") {
 		return nil
 	}
-	autoDelete, err := declare.IsAutoDelete(ctx, on, exchange)
+	autoDelete, err := declare.IsAutoDelete(ctx, on, e.Name)
 	if !autoDelete {
 		return err
 	}
-	return fmt.Errorf("%w: Bindings: exchange %s is auto-delete, and a binding to such an exchange can damage the virtual host on RabbitMQ %s: "+
+	return fmt.Errorf("%w: exchange %s is auto-delete, and a binding to such an exchange can damage the virtual host on RabbitMQ %s: "+
 		"upgrade to 4.3.9 or 4.4.2, or use an exchange that is not auto-delete (%s)",
-		b.config.ErrInvalidConfig, exchange, cmp.Or(on.Version(), "of an unknown version"), session.BrokenExchangeGuide)
+		errInvalidConfig, e.Name, cmp.Or(on.Version(), "of an unknown version"), session.BrokenExchangeGuide)
 }
 
-func (b *Binder) bindToExchange(ctx context.Context, on *session.Session, e Exchange) error {
+// Bind makes a queue's bindings to the exchange.
+func (e Exchange) Bind(ctx context.Context, on *session.Session, queue string) error {
 	var requests []session.Request
 	for _, binding := range e.Bindings {
 		requests = append(requests, func(ch *amqp.Channel, noWait bool) error {
-			return ch.QueueBind(b.queue.Name, binding.Key, e.Name, noWait, binding.Arguments)
+			return ch.QueueBind(queue, binding.Key, e.Name, noWait, binding.Arguments)
 		})
 	}
-	err := sendToExchange(ctx, on, e, requests...)
-	return declare.WrapError("bind queue "+b.queue.Name+" to exchange "+e.Name, err)
+	err := declare.WrapError("bind queue "+queue+" to exchange "+e.Name, e.send(ctx, on, requests...))
+	switch {
+	case isExchangeMissing(err):
+		return e.missing(errNoExchange)
+	case isAccessRefused(err):
+		return fmt.Errorf("%w; the user needs read permission for that exchange, and its topic permissions must allow the keys", err)
+	}
+	return err
 }
 
-// sendToExchange sends requests whose refusal can name the exchange, the virtual host and one key.
+func (e Exchange) lookFor(ctx context.Context, on *session.Session) error {
+	return e.send(ctx, on, declare.ExchangeExistsRequest(e.Name))
+}
+
+// missing returns the error that says that the exchange is missing.
+func (e Exchange) missing(advice error) error {
+	return fmt.Errorf("%w: exchange %s; %w", session.ErrMissing, e.Name, advice)
+}
+
+// send sends requests whose refusal can name the exchange, the virtual host and one key.
 // A long refusal can close the connection; see [session.Session.DoForQueue].
-func sendToExchange(ctx context.Context, on *session.Session, e Exchange, requests ...session.Request) error {
+func (e Exchange) send(ctx context.Context, on *session.Session, requests ...session.Request) error {
 	names := e.Name + on.VHost()
 	isUnsafe := func(binding ExchangeBinding) bool { return session.IsUnsafeName(names + binding.Key) }
 	if i := slices.IndexFunc(e.Bindings, isUnsafe); i >= 0 {
@@ -235,7 +286,11 @@ func sendToExchange(ctx context.Context, on *session.Session, e Exchange, reques
 func isExchangeMissing(err error) bool {
 	refused, ok := errors.AsType[*amqp.Error](err)
 	saysMissing := ok && strings.HasPrefix(refused.Reason, "NOT_FOUND - no exchange ")
-	return saysMissing || errors.Is(err, session.ErrRefusalLost)
+	return saysMissing || errors.Is(err, session.ErrRefusalLost) || errors.Is(err, errNoExchange)
+}
+
+func isAccessRefused(err error) bool {
+	return errors.Is(session.Explain(err), session.ErrAccessRefused)
 }
 
 // needsUser reports whether an error of buildExchange lasts until the user changes something. The

@@ -231,7 +231,7 @@ func TestExistingExchangeMayDifferExceptInItsType(t *testing.T) {
 	require.NoError(t, s.ch.ExchangeDeclare("shop", "topic", false, false, false, false, amqp.Table{"alternate-exchange": "other"}))
 	err := s.run()
 	require.ErrorIs(t, err, ladder.ErrInvalidConfig)
-	require.ErrorContains(t, err, `exchange shop has the type "topic", but Kind is "direct"`)
+	require.ErrorContains(t, err, `exchange shop has the type "topic", but a binding names the kind "direct"`)
 
 	s.config.Bindings[0].Kind = "topic"
 	fixture.Start(t, s.ladder, s.config, s.handle)
