@@ -43,11 +43,13 @@ func (r Rate) interval() time.Duration {
 // A Limit restricts the handlers of one customer key, for all consumers of a queue together; see
 // ConsumerConfig.KeyLimit. The zero value sets no limit.
 //
-// The consumers divide a limit equally, and share no other state. A consumer that starts does not
-// know the earlier calls, so in any ten seconds a key can start one handler more for each consumer
-// than its Rate allows.
+// The consumers divide a limit equally, and share no other state. Each can be one call ahead, so in
+// any ten seconds a key can start one handler more for each consumer than its Rate allows. A
+// consumer that restarts forgets its earlier calls.
 type Limit struct {
-	// Rate limits how often the key's handlers start, including retries and probes.
+	// Rate limits how often the key's handlers start, including retries and probes. A consumer
+	// remembers each key until its next call is allowed, so a slow rate for very many keys needs
+	// memory.
 	Rate Rate
 
 	// Concurrency limits the key's running handlers. Each consumer may run its share, rounded down,
@@ -55,6 +57,7 @@ type Limit struct {
 	//
 	// A consumer that starts beside others waits three seconds for them to reduce their shares. Their
 	// handlers are not interrupted, so calls that take longer can exceed the limit at that moment.
+	// So can handlers that keep running after their consumer has lost its connection.
 	Concurrency int
 }
 
