@@ -45,7 +45,7 @@ type busyReporter struct {
 
 	mu           sync.Mutex
 	keys         map[string]*busyKey
-	due          map[int64][]*keyBacklog // an entry for each message, by its due time in Unix seconds
+	due          map[int64]map[*keyBacklog]int // the number of messages by their due time, in Unix seconds
 	held         map[string]bool
 	timer        *time.Timer // nil while there is nothing to count
 	stopped      bool
@@ -96,7 +96,10 @@ func (r *busyReporter) add(key string, due time.Time, reason consume.DeferReason
 		backlog = &k.forLimit
 	}
 	backlog.waiting++
-	r.due[due.Unix()] = append(r.due[due.Unix()], backlog)
+	if r.due[due.Unix()] == nil {
+		r.due[due.Unix()] = map[*keyBacklog]int{}
+	}
+	r.due[due.Unix()][backlog]++
 	k.mustLog = k.mustLog || !r.held[key]
 	if due.After(k.lastDue) {
 		k.lastDue = due
@@ -113,8 +116,8 @@ func (r *busyReporter) add(key string, due time.Time, reason consume.DeferReason
 	}
 }
 
-// removeHurried stops counting a deferred message that an operator has made due. Its former due time
-// is unknown, and another replica may have counted it, so the key's latest message stands in for it.
+// removeHurried stops counting one of a key's messages, because an operator has hurried it. The
+// message's former due time is unknown, so the key's latest message is removed.
 func (r *busyReporter) removeHurried(key string) {
 	if r == nil {
 		return
@@ -125,13 +128,14 @@ func (r *busyReporter) removeHurried(key string) {
 	if k == nil || k.waiting() == 0 {
 		return
 	}
-	isOwn := func(backlog *keyBacklog) bool { return backlog == &k.forHandler || backlog == &k.forLimit }
 	for ; k.lastDue.After(time.Now()); k.lastDue = k.lastDue.Add(-time.Second) {
-		second := k.lastDue.Unix()
-		if i := slices.IndexFunc(r.due[second], isOwn); i >= 0 {
-			r.due[second][i].waiting--
-			r.due[second] = slices.Delete(r.due[second], i, i+1)
-			return
+		counts := r.due[k.lastDue.Unix()]
+		for _, backlog := range []*keyBacklog{&k.forLimit, &k.forHandler} {
+			if counts[backlog] > 0 {
+				counts[backlog]--
+				backlog.waiting--
+				return
+			}
 		}
 	}
 }
@@ -235,8 +239,8 @@ func (r *busyReporter) count(now time.Time) (keys []*busyKey) {
 		if second >= now.Unix() {
 			continue
 		}
-		for _, backlog := range backlogs {
-			backlog.waiting--
+		for backlog, messages := range backlogs {
+			backlog.waiting -= messages
 		}
 		delete(r.due, second)
 	}

@@ -47,7 +47,7 @@ func (l *Ladder) newHoldReporter(config ConsumerConfig) *holdReporter {
 			observer: observer,
 			recorder: &r.recorder,
 			keys:     map[string]*busyKey{},
-			due:      map[int64][]*keyBacklog{},
+			due:      map[int64]map[*keyBacklog]int{},
 			held:     map[string]bool{},
 		}
 	}
