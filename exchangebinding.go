@@ -138,11 +138,11 @@ func describeBindings(bindings []ExchangeBinding) (sources []string) {
 	return sources
 }
 
-// signalReady closes c.ready when the consumer has subscribed and has made its Bindings. It returns
-// then, or when the binder stops.
+// signalReady closes c.bindingsReady when the consumer has subscribed and has made its Bindings. It
+// gives up when the binder stops.
 func (c *Consumer) signalReady() {
 	running := c.binder.Lifetime()
 	if await.Signal(running, c.subscriber.Ready()) && await.Signal(running, c.binder.ExchangesBound()) {
-		close(c.ready)
+		close(c.bindingsReady)
 	}
 }

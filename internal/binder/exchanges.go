@@ -191,7 +191,8 @@ func PrepareExchanges(ctx context.Context, on *session.Session, exchanges []Exch
 		}
 	}
 	for _, e := range missing {
-		if err := cmp.Or(e.prepare(ctx, on, errInvalidConfig)); err != nil {
+		forbidden, err := e.prepare(ctx, on, errInvalidConfig)
+		if err := cmp.Or(err, forbidden); err != nil {
 			return err
 		}
 	}
