@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/entry"
 	"github.com/rabbitladder/ladder/internal/pattern"
 	"github.com/rabbitladder/ladder/internal/test/protocol"
 )
@@ -111,6 +113,7 @@ type queue struct {
 	unacked   int
 	consumers []*channel
 	holding   holdingLines
+	polls     int // the declarations that have asked for its counts
 
 	confirmGap time.Duration // if set, the time from one confirm to the next
 	confirming period
@@ -152,10 +155,11 @@ type queued struct {
 
 type delivery struct {
 	*queued
-	number   uint64 // unique among all channels
-	tag      uint64
-	sent     time.Time
-	consumer *client
+	number     uint64 // unique among all channels
+	tag        uint64
+	sent       time.Time
+	consumer   *client
+	connection *connection
 }
 
 func (d *delivery) String() string { return fmt.Sprintf("%s (delivery %d)", d.body, d.number) }
@@ -319,6 +323,9 @@ func (b *broker) enqueue(q *queue, m message) {
 		b.after(ttl, func() { b.expire(q) })
 	}
 }
+
+// isRoster reports whether consumers count each other in this queue.
+func (q *queue) isRoster() bool { return strings.Contains(q.name, entry.RosterInfix) }
 
 func (q *queue) ttl() (time.Duration, bool) {
 	milliseconds, ok := q.arguments["x-message-ttl"].(int64)

@@ -266,6 +266,7 @@ func (ch *channel) declareQueue(d *protocol.Decoder) {
 	}
 	if ch.requireQueue(name) && !options.Has(protocol.DeclareNoWait) {
 		q := ch.broker.queues[name]
+		q.polls++
 		ch.askQueue(q, func() { ch.send(protocol.QueueDeclareOK, name, uint32(len(q.ready)), uint32(len(q.consumers))) })
 	}
 }
@@ -387,7 +388,14 @@ func (ch *channel) deliver(m *queued) {
 	b := ch.broker
 	b.delivered++
 	ch.lastTag++
-	d := &delivery{queued: m, number: b.delivered, tag: ch.lastTag, sent: time.Now(), consumer: ch.connection.client}
+	d := &delivery{
+		queued:     m,
+		number:     b.delivered,
+		tag:        ch.lastTag,
+		sent:       time.Now(),
+		consumer:   ch.connection.client,
+		connection: ch.connection,
+	}
 	b.history.addf("%v goes to %v", d, ch)
 	b.checker.delivered(d)
 	content := m.message

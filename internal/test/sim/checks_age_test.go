@@ -41,6 +41,7 @@ func (c *checker) checkTooOld(d *deliveryState) {
 		c.history.failf("%s failed as too old only %v after its delay with slack had ended", name, age)
 	case m.wasCalled, s.has(outage, throttling, pause), s.mayWaitForKeyEvent(d.key):
 	case s.mayHaveSuspects(): // they take turns
+	case s.isLimited(d.key): // the wait for a limit counts towards MaxAge
 	case c.workSince(m.firstArrived) < age/4:
 		c.history.failf("%s became too old, although the handlers were mostly idle", name)
 	}
@@ -73,6 +74,7 @@ func (c *checker) checkRetryWasTooLate(d *deliveryState) {
 	case c.outlives(d.body, max(time.Until(d.due), 0)):
 	case d.unavailable != 0: // the consumer has chosen the wait
 	case s.hasKeys() && s.has(outage, throttling), s.mayWaitForKeyEvent(d.key): // the key is held back
+	case d.limit.isSet() && d.call.started.IsZero(): // the message's turn would have come too late
 	case !d.keyPanic.IsZero() && c.outlives(d.body, slices.Max(retryDelays[:])):
 	case s.mayHaveSuspects(): // a crash can use an attempt
 	default:

@@ -13,9 +13,10 @@ import (
 const (
 	// defaultDeliveryLimit stands for RabbitMQ's default, or for a policy that no consumer sees.
 	defaultDeliveryLimit = 20
-	maxCrashes           = 10 // that a single killer can cause
-	maxOrderedCrashes    = 17 // the same at a single active consumer
-	firstSuspectCount    = 5  // a message with this count can lose its place
+	maxCrashes           = 10  // that a single killer can cause
+	maxOrderedCrashes    = 17  // the same at a single active consumer
+	endlessCrashes       = 200 // in any scenario
+	firstSuspectCount    = 5   // a message with this count can lose its place
 )
 
 // mayHaveSuspects reports whether messages can reach a count at which consumers set them aside.
@@ -47,6 +48,9 @@ func (c *checker) died(process *client) {
 	for _, m := range c.messages {
 		m.mayRepeat = true
 	}
+	if c.crashesNeverEnd() {
+		c.history.failf("the killers have caused %d crashes", c.crashes)
+	}
 	s := c.scenario
 	mayLoseCount := s.version == oldVersion && s.rateInterval > 0 // by going to the end of its queue
 	allowed := maxCrashes
@@ -57,6 +61,9 @@ func (c *checker) died(process *client) {
 		c.history.failf("a single killer has caused %d crashes", c.crashes)
 	}
 }
+
+// crashesNeverEnd reports whether the killers must be disarmed, or the run would take minutes.
+func (c *checker) crashesNeverEnd() bool { return c.crashes >= endlessCrashes }
 
 // checkCount checks a message that has gone back into its queue.
 func (c *checker) checkCount(d *delivery) {

@@ -40,7 +40,7 @@ func (c *checker) eventBegan(e event) {
 // checkHealthyWait checks a message that starts a call or fails as too old.
 func (c *checker) checkHealthyWait(d *deliveryState) {
 	s := c.scenario
-	if !s.hasKeys() || !s.hasLightTraffic() || !s.onlyKeysHaveTrouble() || !s.isHealthy(d.key) {
+	if !s.hasKeys() || !s.hasLightTraffic() || !s.onlyKeysHaveTrouble() || !s.isHealthy(d.key) || s.isLimited(d.key) {
 		return
 	}
 	from, until := d.wait.began, time.Now()

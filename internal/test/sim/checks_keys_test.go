@@ -82,6 +82,7 @@ func (c *checker) keyCallStarted(consumer *client, d *deliveryState) {
 	if k.held() {
 		c.probeStarted(consumer, k, d)
 	}
+	c.checkLimits(d)
 	c.checkIdleTime(d)
 	c.checkHealthyWait(d)
 }
@@ -185,6 +186,9 @@ func (c *checker) checkIdleTime(d *deliveryState) {
 	// With a slow broker, a consumer that runs no handler can be busy with deferrals.
 	if s.has(pause) || s.has(stopEvents...) || s.has(brokerEvents...) || s.confirmDelay > promptly || s.mayHaveSuspects() {
 		return
+	}
+	if s.isLimited(d.key) {
+		return // checkLimitsAreUsed checks such a key
 	}
 	for _, n := range c.running {
 		if n > 0 {

@@ -20,7 +20,7 @@ type wait struct {
 	// began is when the message reached the work queue, or zero while it is on its way. A deferral
 	// for a busy key keeps the time.
 	began time.Time
-	// excused is set if a deferral may have been for a held-back key or a pause.
+	// excused is set if a deferral may have been for a held-back key, a key's limit or a pause.
 	excused bool
 	// hiddenSlack is set if the consumer may be unable to see the slack of the delay.
 	hiddenSlack bool
@@ -40,6 +40,7 @@ type call struct {
 	id          callID
 	delivery    *delivery
 	started     time.Time
+	ended       time.Time // zero while it runs
 	least, most time.Duration
 }
 
@@ -76,6 +77,7 @@ func (c *checker) newCall(consumer *client, d *deliveryState, got *ladder.Delive
 }
 
 func (c *checker) callEnded(d *deliveryState) {
+	d.call.ended = time.Now()
 	id := d.call.id
 	id.duration = time.Since(d.call.started)
 	c.calls[id] = append(c.calls[id], d.call)
@@ -98,7 +100,7 @@ func (c *checker) copied(d *deliveryState, stored message) {
 	isHeld := !k.heldSince.IsZero()
 	wasHeld := !k.releasedAt.Before(d.sent)
 	deferred := isDeferred(stored)
-	if deferred && (isHeld || wasHeld || c.scenario.has(pause)) {
+	if deferred && (isHeld || wasHeld || d.limit.isSet() || c.scenario.has(pause)) {
 		d.wait.excused = true
 	}
 	// A message also stays deferred if it is set aside without its key, or moved to the end of its

@@ -60,6 +60,9 @@ func (c *checker) bound(ch *channel, b binding) {
 }
 
 func (c *checker) subscribed(ch *channel, q *queue) {
+	if q.isRoster() {
+		c.joins = append(c.joins, join{consumer: ch.connection.client, at: time.Now()})
+	}
 	if q.name == workQueue && ch.connection.client.hasStopped() {
 		c.history.failf("%v subscribed after Run had returned", ch)
 	}

@@ -43,10 +43,12 @@ type checker struct {
 	lastEnd        time.Time           // of a handler
 	outageAttempts map[string][]uint64 // by key, the numbers of deliveries whose Unavailable used an attempt
 	keys           map[consumerKey]*keyState
-	calls          map[callID][]call // those that have ended
-	crashes        int               // the processes that have died
-	lastEventAt    time.Time         // when the latest event began
-	firstRecovery  time.Time         // when the first outage of a key ends
+	calls          map[callID][]call           // those that have ended
+	keyCalls       map[string][]*deliveryState // by key, in the order of their starts
+	joins          []join
+	crashes        int       // the processes that have died
+	lastEventAt    time.Time // when the latest event began
+	firstRecovery  time.Time // when the first outage of a key ends
 
 	postponedInOutage int // each such result can end the holding back
 }
@@ -73,6 +75,7 @@ type deliveryState struct {
 	copyConfirmed bool
 	key           string
 	keyWasCalled  bool
+	limit         keyLimit  // the answer of KeyLimit for this delivery
 	keyState      *keyState // at the consumer that has handled it, or nil
 	requeuedAt    time.Time
 	call          call // zero unless it has reached the handler
@@ -104,7 +107,7 @@ func newChecker(s *scenario, h *history) *checker {
 	return &checker{
 		scenario: s, history: h, messages: map[string]*messageState{}, deliveries: map[uint64]*deliveryState{},
 		running: map[*client]int{}, outageAttempts: map[string][]uint64{}, keys: map[consumerKey]*keyState{},
-		calls: map[callID][]call{},
+		calls: map[callID][]call{}, keyCalls: map[string][]*deliveryState{},
 	}
 }
 
@@ -440,6 +443,7 @@ func (c *checker) finished() {
 		}
 	}
 	c.checkThroughput()
+	c.checkLimitsAreUsed()
 }
 
 // checkThroughput checks that undisturbed consumers work off a backlog about as fast as their rate
@@ -450,7 +454,7 @@ func (c *checker) checkThroughput() {
 		startTime = 15 * time.Second
 	)
 	s := c.scenario
-	if len(s.events) > 0 || s.failingHandlers || s.publishGap > 0 || s.maxDelay > 0 || s.mayHaveSuspects() || len(c.starts) == 0 {
+	if !s.isUndisturbed() || s.publishGap > 0 || s.maxDelay > 0 || s.hasLimitedKey() || len(c.starts) == 0 {
 		return
 	}
 	handlers := s.concurrency
@@ -467,6 +471,10 @@ func (c *checker) checkThroughput() {
 	if took := c.lastStart().Sub(c.starts[0]); (took - startTime).Seconds() > tolerance*ideal.Seconds() {
 		c.history.failf("the consumers took %v for a backlog of %v", took, ideal)
 	}
+}
+
+func (s *scenario) isUndisturbed() bool {
+	return len(s.events) == 0 && !s.failingHandlers && !s.mayHaveSuspects()
 }
 
 // lastStart returns when the latest handler started, or else the run.

@@ -133,6 +133,9 @@ func (s *simulation) consumerConfig(from *client, passive bool) ladder.ConsumerC
 		config.HandlerTimeout = handlerTimeout
 		config.Connection.Observer = holdObserver{observer}
 	}
+	if s.hasLimits() {
+		config.KeyLimit = func(key string) ladder.Limit { return s.currentLimit(key).asLimit() }
+	}
 	return config
 }
 
@@ -146,6 +149,7 @@ func (s *simulation) key(consumer *client, d *ladder.Delivery) string {
 		panic(errHandler)
 	}
 	s.checker.deliveries[number].keyWasCalled = true
+	s.checker.deliveries[number].limit = s.currentLimit(m.key)
 	s.history.addf("%s (delivery %d) has the key %q", m.name, number, m.key)
 	return m.key
 }
@@ -312,7 +316,11 @@ func (s *simulation) handler(consumer *client) ladder.Handler {
 		}
 
 		if m.kills && ctx.Err() == nil {
-			s.broker.update(func() { s.kill(consumer) })
+			s.broker.update(func() {
+				if !s.checker.crashesNeverEnd() {
+					s.kill(consumer)
+				}
+			})
 		}
 
 		s.mu.Lock()

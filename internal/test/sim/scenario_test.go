@@ -35,6 +35,7 @@ type scenario struct {
 	features
 	crashes
 	habits
+	limits
 
 	version               string
 	confirmDelay          time.Duration
@@ -149,6 +150,7 @@ func newScenario(seed int) *scenario {
 	s.addCrashes(seed)
 	s.addHolding(seed)
 	s.addHabits(seed)
+	s.addLimits(seed)
 	return s
 }
 
@@ -349,6 +351,9 @@ func (s *scenario) String() string {
 	fmt.Fprintf(&text, "  habits:    %s\n", s.habits.describe())
 	if s.hasKeys() {
 		fmt.Fprintf(&text, "  keys:      %d, prefetch %d, delivery limit %d, a timeout returns %s\n", len(s.keys), s.prefetch, s.deliveryLimit, s.timeoutResult)
+	}
+	if s.hasLimits() {
+		fmt.Fprintf(&text, "  limits:    %s\n", s.limits.describe())
 	}
 	for _, e := range s.events {
 		fmt.Fprintf(&text, "  event:     %v later, %v\n", e.gap.Round(time.Millisecond), e)

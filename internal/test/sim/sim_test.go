@@ -6,15 +6,17 @@
 //	go test ./internal/test/sim                         # the default seeds
 //	go test ./internal/test/sim -seeds 3000             # seeds 0 to 2999, and 375 long scenarios
 //	go test ./internal/test/sim -seeds 3000 -keys       # only those whose messages have keys
+//	go test ./internal/test/sim -seeds 3000 -limits     # only those whose keys have limits
 //	go test ./internal/test/sim -v -seed 17 -history    # one seed, with all its steps
 //
 // A seed does not decide the order of goroutines or the library's jitter, so it can take several
 // runs to repeat a failure.
 //
-// scenario_test.go, surroundings_test.go, features_test.go, crashes_test.go, holdingfaults_test.go
-// and habits_test.go draw a short scenario, and traffic_test.go draws a long one with steady
-// traffic. run_test.go runs both kinds, and checks_test.go has the invariants. The other files named
-// checks_ add those for keys, stops, crashes, lateness, age, fairness and holding queues.
+// scenario_test.go, surroundings_test.go, features_test.go, crashes_test.go, holdingfaults_test.go,
+// habits_test.go and limits_test.go draw a short scenario, and traffic_test.go draws a long one with
+// steady traffic. run_test.go runs both kinds, and checks_test.go has the invariants. The other
+// files named checks_ add those for keys, limits, stops, crashes, lateness, age, fairness and holding
+// queues.
 // assumptions_test.go lists what the fake broker assumes about RabbitMQ, and what it leaves out.
 package sim_test
 
@@ -33,6 +35,7 @@ var (
 	seeds       = flag.Int("seeds", defaultSeeds, "run the seeds from 0 to `n`-1")
 	onlySeed    = flag.Int("seed", -1, "run only the seed `n`")
 	onlyKeys    = flag.Bool("keys", false, "skip the seeds whose messages have no keys")
+	onlyLimits  = flag.Bool("limits", false, "skip the seeds whose keys have no limits")
 	fullHistory = flag.Bool("history", false, "log all steps of each run")
 )
 
@@ -56,6 +59,9 @@ func runSeeds(t *testing.T, count int, draw func(seed int) *scenario) {
 	}
 	for seed := first; seed < first+count; seed++ {
 		if *onlyKeys && !draw(seed).hasKeys() {
+			continue
+		}
+		if *onlyLimits && !draw(seed).hasLimitedKey() {
 			continue
 		}
 		runSeed(t, seed, draw)

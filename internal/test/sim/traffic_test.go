@@ -35,6 +35,7 @@ func newSteadyScenario(seed int) *scenario {
 	if oneIn(r, 3) {
 		s.addMux(r)
 	}
+	s.addLimits(seed)
 	return s
 }
 
