@@ -148,6 +148,9 @@ func (c *Subscriber) openSubscription(ctx, setupCtx context.Context, ep *epoch) 
 	if c.config.RespectsIsolation() {
 		s.consumerTag = entry.ConsumerTag
 	}
+	if s.maybeSingleActive { // a new subscription goes behind those of the standbys
+		c.config.Gate.StandBy()
+	}
 	c.subscribing.Store(s.mayGetPastLimit()) // before openChannel checks ctx
 	consume := func() error { return s.consume(ctx, &c.config, &c.overruns) }
 	err := ep.session.Call(setupCtx, func() error { return s.openChannel(ctx, ep.session) })

@@ -88,11 +88,16 @@ func (p *peerCounter) wrapError(err error) error {
 	return fmt.Errorf("ladder: count the consumers that share the %s in queue %s: %w", p.field(), p.rosterQueue(), session.Explain(err))
 }
 
+// staysIdle reports whether the consumer stays on the roster while it is idle. It does if its keys
+// have limits, or the next message of a key with a concurrency limit would wait until the others have
+// counted the consumer again. But the share of a standby would go unused, so a consumer that may be
+// one stays only if its subscription has had such a message.
+func (p *peerCounter) staysIdle(ep *epoch) bool {
+	isActive := !ep.traits.maybeSingleActive || p.config.Gate.GetsLimitedMessages()
+	return p.config.LimitsKeys && isActive
+}
+
 // run counts the peers whenever the consumer is busy, until ctx ends.
-//
-// A consumer whose keys have limits stays on the roster while it is idle. Otherwise the next message
-// of a key with a concurrency limit would wait until the others have counted the consumer again.
-// But a consumer that may be a standby first waits for a message, or its share would go unused.
 func (p *peerCounter) run(ctx context.Context, ep *epoch) {
 	defer p.setHealthErr(nil)
 	used := p.config.Gate.ShareUsed()
@@ -100,15 +105,13 @@ func (p *peerCounter) run(ctx context.Context, ep *epoch) {
 	case <-used: // that was in an earlier epoch
 	default:
 	}
-	staysIdle := p.config.LimitsKeys && !ep.traits.maybeSingleActive
 	for ctx.Err() == nil {
-		if !staysIdle && p.isIdle() {
+		if !p.staysIdle(ep) && p.isIdle() {
 			p.setHealthErr(nil)
 			await.Signal(ctx, used)
-			staysIdle = p.config.LimitsKeys
 			continue
 		}
-		if err := p.count(ctx, ep.session, staysIdle); err != nil && ctx.Err() == nil && !ep.session.Closed() {
+		if err := p.count(ctx, ep); err != nil && ctx.Err() == nil && !ep.session.Closed() {
 			p.setHealthErr(p.wrapError(err))
 		}
 		_ = await.Sleep(ctx, countInterval)
@@ -122,7 +125,8 @@ var (
 
 // count subscribes to the roster queue, and passes its consumer count to the gate while this
 // consumer is busy. When the consumer becomes idle, count returns, unless staysIdle is true.
-func (p *peerCounter) count(ctx context.Context, on *session.Session, staysIdle bool) error {
+func (p *peerCounter) count(ctx context.Context, ep *epoch) error {
+	on := ep.session
 	m, err := callWithCountTimeout(ctx, func() (*membership, error) { return p.join(on) }, (*membership).close)
 	if err != nil {
 		return err
@@ -159,7 +163,7 @@ func (p *peerCounter) count(ctx context.Context, on *session.Session, staysIdle 
 		if !p.isIdle() {
 			continue
 		}
-		if !staysIdle {
+		if !p.staysIdle(ep) {
 			return nil
 		}
 		p.setHealthErr(nil)

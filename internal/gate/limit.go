@@ -102,6 +102,8 @@ func (k *keyState) rateDebt(s *share) time.Duration { return k.rate.debt(s, k.li
 func (g *Gate) rememberLimit(k *keyState, limit Limit, now time.Time) {
 	limit.Interval = g.share.withSlack(limit.Interval)
 	k.limit = limit
+	g.keysUsedAt = now
+	g.signalUse()
 	if g.limitedKeys[k] {
 		return
 	}
@@ -112,7 +114,6 @@ func (g *Gate) rememberLimit(k *keyState, limit Limit, now time.Time) {
 	g.limitedKeys[k] = true
 	g.keys.byName[k.name] = k
 	g.keys.refresh(k)
-	g.useShare(now)
 }
 
 // forgetIdleKeys drops the limits of the keys that have no running handler, no debt and no deferred

@@ -79,15 +79,17 @@ func (g *Gate) EndShare() {
 
 // advance brings the share up to date. g.mu must be locked.
 func (g *Gate) advance(now time.Time) {
-	if g.queue.rate.debt(&g.share, g.interval) > 0 || len(g.limitedKeys) > 0 {
+	if g.queue.rate.debt(&g.share, g.interval) > 0 {
 		g.shareUsedAt = now
+	}
+	if len(g.limitedKeys) > 0 && !g.keysUsedAt.IsZero() {
+		g.keysUsedAt = now
 	}
 	g.share.advance(now)
 }
 
-// useShare records that the consumer needs its share. g.mu must be locked.
-func (g *Gate) useShare(now time.Time) {
-	g.shareUsedAt = now
+// signalUse tells the reader of ShareUsed that the consumer needs its share.
+func (g *Gate) signalUse() {
 	select {
 	case g.shareUsed <- struct{}{}:
 	default:
@@ -100,9 +102,24 @@ func (g *Gate) IdleTime() time.Duration {
 	defer g.mu.Unlock()
 	now := time.Now()
 	g.advance(now)
-	return now.Sub(g.shareUsedAt)
+	return min(now.Sub(g.shareUsedAt), now.Sub(g.keysUsedAt))
+}
+
+// StandBy records that the consumer may get no more messages. Its keys then need no share until a
+// message with a limit arrives, even if they have debts or deferred messages.
+func (g *Gate) StandBy() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.keysUsedAt = time.Time{}
+}
+
+// GetsLimitedMessages reports whether a message with a limit has arrived since the last StandBy.
+func (g *Gate) GetsLimitedMessages() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return !g.keysUsedAt.IsZero()
 }
 
 // ShareUsed returns a channel that receives a value when a permit is taken under a rate limit, and
-// when the first message of a key with a limit arrives.
+// when a message with a limit arrives.
 func (g *Gate) ShareUsed() <-chan struct{} { return g.shareUsed }

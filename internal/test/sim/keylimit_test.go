@@ -352,6 +352,22 @@ func TestStandbyTakesNoShare(t *testing.T) {
 	}
 }
 
+// After a cut, the replica that was active can come back as a standby, with its limits in memory.
+func TestFormerActiveReplicaGivesUpItsShare(t *testing.T) {
+	t.Parallel()
+	withLimitSite(t, fiveASecond, func(s *limitSite) {
+		const phase, fullPhase = 30 * time.Second, 150
+		s.config.QueueArguments = amqp.Table{"x-single-active-consumer": true}
+		s.addReplicas(2)
+		s.sendKey(limitedKey, 1500)
+		time.Sleep(time.Minute)
+		s.broker.update(func() { s.broker.queues[workQueue].consumers[0].connection.close() })
+		time.Sleep(rateWindow)
+		assert.GreaterOrEqual(s.t, s.startsDuring(phase), fullPhase*9/10)
+		assert.Equal(s.t, 1, s.members())
+	})
+}
+
 func TestUnavailableRosterDelaysOnlyLimitedKeys(t *testing.T) {
 	t.Parallel()
 	limit := ladder.Limit{Rate: fiveASecond.Rate, Concurrency: 4}
