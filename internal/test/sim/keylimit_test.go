@@ -201,6 +201,10 @@ var limitSetups = map[string]func(*limitSite){
 	"RateLimit":     func(s *limitSite) { s.config.RateLimit = ladder.Rate{Messages: 100} },
 	"Concurrency 1": func(s *limitSite) { s.config.Concurrency = 1 },
 	"Prefetch 10":   func(s *limitSite) { s.config.Prefetch = 10 },
+	"Prefetch 1": func(s *limitSite) {
+		s.config.Concurrency = 1
+		s.config.Prefetch = 1
+	},
 }
 
 func checkBacklogInEachSetup(t *testing.T, backlog int) {
