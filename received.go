@@ -32,6 +32,7 @@ type receivedMessage struct {
 	suspicion poison.Suspicion
 	key       string // the result of ConsumerConfig.Key, in compact form
 	hasKey    bool   // ConsumerConfig.Key was called, and has returned
+	hasLimit  bool   // ConsumerConfig.KeyLimit has returned a limit for that key
 	keyErr    error  // the failure of ConsumerConfig.Key or KeyLimit
 
 	slack time.Duration // by how much slack has lengthened the last delay
@@ -130,6 +131,7 @@ func (r *receivedMessage) Arrival() gate.Arrival {
 		a.Limit, r.keyErr = r.readKey()
 	}
 	a.Key = r.key
+	r.hasLimit = a.Limit != gate.Limit{}
 	if r.past.deferred {
 		a.DeferredUntil = r.delivery.NotBefore
 	}

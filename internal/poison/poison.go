@@ -80,8 +80,8 @@ func (q Queue) maxBlamed() int {
 type Message struct {
 	Count   int64 // how often the queue has taken this copy back
 	Suspect bool
-	// Earlier adds up the counts of earlier copies, which a held claim has kept from their handler.
-	// After a crash, the dead process holds that claim.
+	// Earlier adds up the counts of earlier copies, which a held claim or a key's limit has kept from
+	// their handler. After a crash, the dead process holds that claim, and the next has no share yet.
 	Earlier int64
 	// InheritsCount is true if Count includes the deliveries of a queue that has given the message up.
 	InheritsCount bool

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -399,4 +400,31 @@ func TestUnavailableRosterDelaysOnlyLimitedKeys(t *testing.T) {
 		assert.Len(s.t, s.callsOf(limitedKey), backlog)
 		assert.LessOrEqual(s.t, s.mostStarts(), 50+2)
 	})
+}
+
+// A new process has no share yet, so it defers the message that has killed its predecessor.
+func TestKillerOfALimitedKeyIsFound(t *testing.T) {
+	t.Parallel()
+	s := &scenario{
+		version:      newVersion,
+		confirmDelay: promptly,
+		ladderType:   ladder.Quorum,
+		queueType:    ladder.Quorum,
+		replicas:     2,
+		concurrency:  1,
+		prefetch:     1,
+		batchSize:    1,
+		keys:         []string{limitedKey},
+		messages:     []plannedMessage{{name: "m000", key: limitedKey, handlerTime: 2 * time.Second, kills: true}},
+	}
+	s.killers = 1
+	s.firstLimits = map[string]keyLimit{limitedKey: {concurrency: 2}}
+	for _, passive := range []bool{false, true} {
+		s.passive = passive
+		synctest.Test(t, func(t *testing.T) {
+			h := new(history)
+			assert.Equal(t, 1, simulate(t, s, h).messages["m000"].failed, "passive %t", passive)
+			assert.Empty(t, h.failureText(), "passive %t", passive)
+		})
+	}
 }
