@@ -11,6 +11,9 @@ import (
 // joinTime is how long the other consumers may take to learn of a new one.
 const joinTime = 3 * time.Second
 
+// fastHandler is so short that a key waits only for its rate.
+const fastHandler = 20 * time.Millisecond
+
 // A join is a consumer's subscription to the roster queue.
 type join struct {
 	consumer *client
@@ -105,10 +108,7 @@ func (c *checker) handlerTimeSince(since time.Time) (busy time.Duration) {
 // checkLimitsAreUsed checks that undisturbed and equal consumers work off each key's backlog at 90 %
 // of its rate. Their handlers must be fast, or the rate is not what they wait for.
 func (c *checker) checkLimitsAreUsed() {
-	const (
-		usedPart    = 0.9
-		fastHandler = 20 * time.Millisecond
-	)
+	const usedPart = 0.9
 	s := c.scenario
 	onlyLimitsDelay := s.isUndisturbed() && s.brokerIsPunctual() && s.rateInterval == 0 && s.handlerTime <= fastHandler
 	if !onlyLimitsDelay || len(s.variants) > 0 || s.laterLimits != nil {

@@ -53,6 +53,37 @@ func (s *scenario) addLimits(seed int) {
 	}
 }
 
+// newQuietLimitedScenario returns a scenario in which only limits delay messages. Other scenarios are
+// practically never quiet enough to show that a rate is used, and that other keys don't wait.
+func newQuietLimitedScenario(seed int) *scenario {
+	r := rand.New(rand.NewPCG(uint64(seed), 8))
+	s := &scenario{
+		version:      pick(r, oldVersion, newVersion),
+		confirmDelay: promptly,
+		ladderType:   ladder.Quorum,
+		queueType:    pick(r, ladder.Quorum, ladder.Classic),
+		singleActive: oneIn(r, 3),
+		passive:      oneIn(r, 3),
+		replicas:     pick(r, 1, 2, 3),
+		concurrency:  pick(r, 1, 3, 10),
+		handlerTime:  fastHandler,
+		batchSize:    1,
+		backlog:      messageCount * 2 / 3,
+		publishGap:   time.Second,
+	}
+	s.prefetch = pick(r, 0, s.concurrency, 2*s.concurrency)
+	s.addCustomers(4)
+	limited := s.keys[0]
+	limit := keyLimit{
+		interval:    pick(r, 200*time.Millisecond, 700*time.Millisecond, 2*time.Second),
+		concurrency: pick(r, 0, 1, 4),
+	}
+	s.firstLimits = map[string]keyLimit{limited: limit}
+	s.addMessagesInTurn(r, s.backlog, []string{limited})
+	s.addMessagesInTurn(r, messageCount-s.backlog, s.keys[1:])
+	return s
+}
+
 // drawLimits favours the first key, which can have a burst of messages.
 func (s *scenario) drawLimits(r *rand.Rand) map[string]keyLimit {
 	drawn := map[string]keyLimit{}

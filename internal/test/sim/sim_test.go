@@ -50,6 +50,12 @@ func TestSteadyTraffic(t *testing.T) {
 	runSeeds(t, *seeds/8, newSteadyScenario)
 }
 
+// These scenarios differ little, so they get a tenth of the seeds.
+func TestQuietTrafficWithLimits(t *testing.T) {
+	t.Parallel()
+	runSeeds(t, *seeds/10, newQuietLimitedScenario)
+}
+
 // runSeeds runs the first count seeds, or those that the flags select.
 func runSeeds(t *testing.T, count int, draw func(seed int) *scenario) {
 	t.Helper()
@@ -113,7 +119,7 @@ func report(t *testing.T, seed int, s *scenario, h *history) {
 
 func TestSeedDecidesTheScenario(t *testing.T) {
 	t.Parallel()
-	for _, draw := range []func(int) *scenario{newScenario, newSteadyScenario} {
+	for _, draw := range []func(int) *scenario{newScenario, newSteadyScenario, newQuietLimitedScenario} {
 		first := draw(1)
 		assert.Equal(t, first, draw(1))
 		assert.NotEqual(t, first, draw(2))
