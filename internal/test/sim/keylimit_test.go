@@ -172,15 +172,20 @@ func (s *limitSite) checkBacklog(backlog int) {
 	s.addReplicas(replicas)
 	s.sendKey(limitedKey, backlog)
 	atFullRate := time.Duration(backlog) * time.Second / 5
-	deadline := time.Now().Add(atFullRate * 10 / 9)
+	// The rate is measured before the last messages, which are too few to reach each replica in time.
+	measured := backlog * 3 / 4
+	deadline := time.Now().Add(atFullRate * 3 / 4 * 10 / 9)
+	end := time.Now().Add(atFullRate*10/9 + time.Minute)
 	others := int(min(atFullRate, 3*time.Minute) / othersGap)
 	for i := range others {
 		s.sendKey(fmt.Sprint(otherKey, i%20), 1)
 		time.Sleep(othersGap)
 	}
-	time.Sleep(time.Until(deadline))
+	time.Sleep(time.Until(end))
 
-	assert.Equal(s.t, backlog, len(s.callsOf(limitedKey)), "calls at 90 % of the rate") //nolint:testifylint // Len would print them
+	calls := s.callsOf(limitedKey)
+	require.Equal(s.t, backlog, len(calls)) //nolint:testifylint // Len would print the calls
+	assert.LessOrEqual(s.t, calls[measured-1].started, deadline, "at 90 % of the rate")
 	assert.LessOrEqual(s.t, s.mostStarts(), 50+replicas)
 	s.callsMu.Lock()
 	defer s.callsMu.Unlock()
