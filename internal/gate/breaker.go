@@ -45,7 +45,6 @@ type breaker struct {
 	firstProbeID   uint64    // of this trip, or 0
 	runningProbeID uint64    // the latest probe, or 0 if that has ended
 	probeStartedAt time.Time // of the latest probe
-	hurriedAt      time.Time // when a message last arrived that an operator has hurried
 
 	lastProbed [2]string // the message IDs of the last two failed probes
 	downUntil  time.Time // the end of the outage, according to the dependency's Retry-After
@@ -134,7 +133,6 @@ func (b *breaker) hurry(now time.Time) {
 	if !b.tripped() {
 		return
 	}
-	b.hurriedAt = now
 	if soonest := b.probeStartedAt.Add(minProbeInterval); soonest.Before(b.nextProbeAt) {
 		b.nextProbeAt = soonest
 	}

@@ -64,7 +64,9 @@ func TestHurriedBacklogUsesARaisedLimit(t *testing.T) {
 		limit := Limit{Interval: time.Minute}
 		m := newLimitedModel(1, &limit, 100*time.Millisecond)
 		m.send(1000, 1)
+		var deferralsBefore int
 		m.after(2*time.Hour+time.Second, func() {
+			deferralsBefore = m.deferrals
 			limit = fiveASecond
 			for _, msg := range m.takeDeferred() {
 				msg.hurried = true
@@ -74,5 +76,6 @@ func TestHurriedBacklogUsesARaisedLimit(t *testing.T) {
 		m.run(4 * time.Hour)
 		require.Len(t, m.waits[false], 1000)
 		assert.Less(t, m.lastEnd, 2*time.Hour+200*time.Second)
+		assert.Less(t, m.deferrals-deferralsBefore, 3000)
 	})
 }
