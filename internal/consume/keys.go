@@ -92,7 +92,7 @@ func (c *Subscriber) receiveOrWait(ctx context.Context, s *subscription, step ga
 // startDeferral republishes a message in the background. That takes none of the handler slots.
 func (c *Subscriber) startDeferral(s *subscription, step gate.Step[*job]) {
 	reason := reasonOf(step)
-	if s.draining {
+	if s.draining && reason != ForLimit { // a limit's deferral is long, and must not count as late
 		reason = ForPause
 	}
 	j := step.Message

@@ -257,6 +257,24 @@ func TestNewConsumerWaitsForItsShareOfTheConcurrency(t *testing.T) {
 	})
 }
 
+func TestPermitTellsOfAWaitForTheLimit(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := newKeyedGate(10)
+		defer g.Stop()
+		g.SetShare(1, time.Now(), time.Now().Add(time.Hour))
+		s := NewScheduler[int](g, 10)
+		for _, want := range []bool{false, true} {
+			s.Add(Arrival{Limit: Limit{Interval: 5 * time.Second}}, 0)
+			for step := s.Next(10 * time.Second); step.Action != Start; step = s.Next(10 * time.Second) {
+				time.Sleep(step.Wait)
+			}
+			_, permit := s.Start(take(t, g))
+			assert.Equal(t, want, permit.WaitedForLimit())
+		}
+	})
+}
+
 func TestRefundReturnsOnlyWhatWasTakenOfAKeysRate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
