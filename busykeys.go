@@ -29,9 +29,9 @@ const (
 )
 
 // A busyReporter tells the log and the journal which customer keys (see ConsumerConfig.Key) have
-// messages waiting in the ladder, because the keys are busy or at their limit. It tells the Observer
-// about the keys at their limit. It counts a deferred message until its due time, because the
-// message can return to another replica. A nil reporter does nothing.
+// messages waiting in the ladder, because the keys are busy or at their limit. It tells the
+// Observer about the keys at their limit. It counts a deferred message until its due time, because
+// the message can return to another replica. A nil reporter does nothing.
 type busyReporter struct {
 	queue, help string
 	id          string // LimitEvent.Consumer

@@ -12,8 +12,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/table"
 )
 
-// An ExchangeBinding binds a consumer's queue to one of your exchanges; see ConsumerConfig.Bindings.
-// The consumer's user needs read permission for the exchange.
+// An ExchangeBinding binds a consumer's queue to one of your exchanges; see
+// ConsumerConfig.Bindings. The consumer's user needs read permission for the exchange.
 //
 // While the exchange is missing, the consumer is unhealthy, but handles its retries and the other
 // messages in its queue. A deleted exchange takes its bindings with it. The consumer normally
@@ -21,8 +21,8 @@ import (
 // the bindings within two minutes. The queue misses the messages that are published until then.
 //
 // On RabbitMQ 4.3.6 to 4.3.8, 4.4.0 and 4.4.1, a binding to an auto-delete exchange can damage the
-// virtual host. There, [Consumer.Run] refuses such an exchange with [ErrInvalidConfig]. The consumer
-// can recognize it only with configure permission, and only if its type is not a plugin's.
+// virtual host. There, [Consumer.Run] refuses such an exchange with [ErrInvalidConfig]. The
+// consumer can recognize it only with configure permission, and only if its type is not a plugin's.
 type ExchangeBinding struct {
 	// Exchange is the name of the exchange, 1 to 255 bytes. It must not belong to a ladder.
 	Exchange string

@@ -61,8 +61,8 @@
 //
 // The gauges of keys at their limit have series only while messages wait, and while the consumer
 // that has deferred them runs; see [ladder.LimitEvent]. A consumer exports at most 20 values of
-// ladder.key at a time, but your backend stores each key that has ever been among them. If those are
-// too many, or keys must not leave the program, drop ladder.limited_key.messages with a view.
+// ladder.key at a time, but your backend stores each key that has ever been among them. If those
+// are too many, or keys must not leave the program, drop ladder.limited_key.messages with a view.
 //
 // The timers' gauges overdue, unsendable and paused show the highest report of the last 25 seconds,
 // so that a healthy relay hides no sick one. ladder.timers.pending shows the latest report.

@@ -11,8 +11,8 @@ import (
 	"github.com/rabbitladder/ladder"
 )
 
-// limitMetrics exports the customer keys that are at their limit. Its gauges are observable, because
-// a provider would keep each series of any other instrument forever.
+// limitMetrics exports the customer keys that are at their limit. Its gauges are observable,
+// because a provider would keep each series of any other instrument forever.
 type limitMetrics struct {
 	keys        metric.Int64ObservableGauge
 	messages    metric.Int64ObservableGauge

@@ -34,7 +34,8 @@ type consumer struct {
 // If Key is set, Unavailable holds back only the message's customer key. That key's messages are
 // then deferred: they wait in the ladder for a random time, without an attempt. Handlers run one at
 // a time, so a test cannot show how keys share them, and a handler that sleeps delays all keys. The
-// consumer keeps to the rates of KeyLimit, and defers the messages beyond them, which lose their order.
+// consumer keeps to the rates of KeyLimit, and defers the messages beyond them, which lose their
+// order.
 //
 // A configuration that [ladder.NewConsumer] would refuse fails the test, and so does a second
 // consumer of one queue.

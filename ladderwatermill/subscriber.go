@@ -48,8 +48,9 @@ type Subscriber struct {
 // The function finds a message's metadata in the delivery's Headers. Raise Concurrency and add
 // middleware.Timeout, or one call that hangs delays all keys.
 //
-// Queue, Destinations, Bindings and HandlerTimeout must be empty. The topic determines the queue and
-// the destination. For a timeout, use middleware.Timeout. An error wraps [ladder.ErrInvalidConfig].
+// Queue, Destinations, Bindings and HandlerTimeout must be empty. The topic determines the queue
+// and the destination. For a timeout, use middleware.Timeout. An error wraps
+// [ladder.ErrInvalidConfig].
 func NewSubscriber(l *ladder.Ladder, group string, config ladder.ConsumerConfig) (*Subscriber, error) {
 	if config.Queue != "" || config.Destinations != nil || config.HandlerTimeout != 0 {
 		return nil, fmt.Errorf("%w: Queue %q, Destinations %q and HandlerTimeout %v must be empty: use the topic and middleware.Timeout",

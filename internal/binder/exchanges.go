@@ -301,7 +301,8 @@ func (b *Binder) needsUser(err error) bool {
 	return isRefused || errors.Is(err, errAwaitsExchange) || errors.Is(err, b.config.ErrInvalidConfig)
 }
 
-// recordExchange stores the result of buildExchange. It logs when a problem begins, changes or ends.
+// recordExchange stores the result of buildExchange. It logs when a problem begins, changes or
+// ends.
 func (b *Binder) recordExchange(i int, err error) {
 	b.mu.Lock()
 	before := b.exchanges[i].problem

@@ -26,7 +26,8 @@ func (c *Subscriber) looksAhead(s *subscription) bool {
 	return c.config.ByKey && c.config.Concurrency > 1 && s.prefetch > c.config.Concurrency+1
 }
 
-// nextByKey is like nextInOrder. Meanwhile, it defers the messages whose keys can't start them soon.
+// nextByKey is like nextInOrder. Meanwhile, it defers the messages whose keys can't start them
+// soon.
 func (c *Subscriber) nextByKey(ctx context.Context, s *subscription) (*job, gate.Permit, error) {
 	for {
 		if ok, err := c.awaitStart(ctx, s); !ok {

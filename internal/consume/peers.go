@@ -89,9 +89,9 @@ func (p *peerCounter) wrapError(err error) error {
 }
 
 // staysIdle reports whether the consumer stays on the roster while it is idle. It does if its keys
-// have limits, or the next message of a key with a concurrency limit would wait until the others have
-// counted the consumer again. But the share of a standby would go unused, so a consumer that may be
-// one stays only if its subscription has had such a message.
+// have limits, or the next message of a key with a concurrency limit would wait until the others
+// have counted the consumer again. But the share of a standby would go unused, so a consumer that
+// may be one stays only if its subscription has had such a message.
 func (p *peerCounter) staysIdle(ep *epoch) bool {
 	isActive := !ep.traits.maybeSingleActive || p.config.Gate.GetsLimitedMessages()
 	return p.config.LimitsKeys && isActive

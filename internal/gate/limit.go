@@ -169,8 +169,8 @@ func (g *Gate) RunsLimitedHandlers() bool {
 }
 
 // deferToTurn returns how long a message waits in the ladder for its key's limit. Each consumer
-// lets the messages that it defers return in step with its own share, so that all consumers together
-// need no common schedule. g.mu must be locked.
+// lets the messages that it defers return in step with its own share, so that all consumers
+// together need no common schedule. g.mu must be locked.
 func (g *Gate) deferToTurn(k *keyState, t turn, now time.Time) time.Duration {
 	age, backoff := g.countDeferral(k, now)
 	longest := min(lookahead(age, backoff), maxLimitDeferral, g.config.Horizon)

@@ -256,7 +256,8 @@ func (m *model) republish(r *replica, msg *message, delay time.Duration) {
 	})
 }
 
-// takeDeferred removes and returns the messages that wait in the ladder, as an operator's stop does.
+// takeDeferred removes and returns the messages that wait in the ladder, as an operator's stop
+// does.
 func (m *model) takeDeferred() []*message {
 	defer clear(m.inLadder)
 	return slices.Collect(maps.Keys(m.inLadder))

@@ -105,8 +105,8 @@ func (c *checker) handlerTimeSince(since time.Time) (busy time.Duration) {
 	return busy
 }
 
-// checkLimitsAreUsed checks that undisturbed and equal consumers work off each key's backlog at 90 %
-// of its rate. Their handlers must be fast, or the rate is not what they wait for.
+// checkLimitsAreUsed checks that undisturbed and equal consumers work off each key's backlog at 90
+// % of its rate. Their handlers must be fast, or the rate is not what they wait for.
 func (c *checker) checkLimitsAreUsed() {
 	const usedPart = 0.9
 	s := c.scenario

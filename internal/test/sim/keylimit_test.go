@@ -165,7 +165,8 @@ func (s *limitSite) members() int {
 	return members
 }
 
-// checkBacklog sends a backlog with five a second to three replicas, and ten other messages a second.
+// checkBacklog sends a backlog with five a second to three replicas, and ten other messages a
+// second.
 func (s *limitSite) checkBacklog(backlog int) {
 	const replicas, othersGap = 3, 100 * time.Millisecond
 	s.config.LateAfter = 10 * time.Second

@@ -39,8 +39,8 @@ func (l keyLimit) asLimit() ladder.Limit {
 	return limit
 }
 
-// addLimits changes half of the scenarios with keys. It has a source of its own, so that it does not
-// change what a seed draws before it.
+// addLimits changes half of the scenarios with keys. It has a source of its own, so that it does
+// not change what a seed draws before it.
 func (s *scenario) addLimits(seed int) {
 	r := rand.New(rand.NewPCG(uint64(seed), 7))
 	if !s.hasKeys() || oneIn(r, 2) {
@@ -53,8 +53,8 @@ func (s *scenario) addLimits(seed int) {
 	}
 }
 
-// newQuietLimitedScenario returns a scenario in which only limits delay messages. Other scenarios are
-// practically never quiet enough to show that a rate is used, and that other keys don't wait.
+// newQuietLimitedScenario returns a scenario in which only limits delay messages. Other scenarios
+// are practically never quiet enough to show that a rate is used, and that other keys don't wait.
 func newQuietLimitedScenario(seed int) *scenario {
 	r := rand.New(rand.NewPCG(uint64(seed), 8))
 	s := &scenario{

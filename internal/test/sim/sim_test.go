@@ -13,11 +13,11 @@
 // runs to repeat a failure.
 //
 // scenario_test.go, surroundings_test.go, features_test.go, crashes_test.go, holdingfaults_test.go,
-// habits_test.go and limits_test.go draw a short scenario, and traffic_test.go draws a long one with
-// steady traffic. run_test.go runs both kinds, and checks_test.go has the invariants. The other
-// files named checks_ add those for keys, limits, stops, crashes, lateness, age, fairness and holding
-// queues.
-// assumptions_test.go lists what the fake broker assumes about RabbitMQ, and what it leaves out.
+// habits_test.go and limits_test.go draw a short scenario, and traffic_test.go draws a long one
+// with steady traffic. run_test.go runs both kinds, and checks_test.go has the invariants. The
+// other files named checks_ add those for keys, limits, stops, crashes, lateness, age, fairness and
+// holding queues. assumptions_test.go lists what the fake broker assumes about RabbitMQ, and what
+// it leaves out.
 package sim_test
 
 import (
