@@ -5,6 +5,7 @@ import (
 	"encoding/json/v2"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,7 +21,7 @@ type bindingFlag struct {
 const bindingHelp = `A --binding has the name of a queue, and a JSON object with the fields "exchange", "kind", "key" and "arguments". Only
 "exchange" is required. The kind is direct, fanout, topic or headers. Omit it for a plugin's type, and for RabbitMQ's own exchanges,
 such as amq.topic. The arguments are strings, numbers or booleans, which keep their type: "7" does not match a header with the
-number 7.`
+number 7. On a topic exchange, the key "#" matches all messages, but a missing key does not.`
 
 // bindings returns the values of --binding by queue. Each queue must be among the given ones, which
 // come from queueFlag, so that a misspelled name is noticed.
@@ -41,18 +42,22 @@ func (f bindingFlag) bindings(queues []string, queueFlag string) (map[string][]l
 
 var errBindingForm = errors.New(`must have the form 'QUEUE={"exchange":"NAME","kind":"KIND","key":"KEY","arguments":{...}}'`)
 
+// bindingPattern matches a queue's name and a JSON object. Both can contain "=".
+var bindingPattern = regexp.MustCompile(`(?s)^(.*?)=\s*(\{.*)$`)
+
 func parseBinding(value string) (queue string, binding ladder.ExchangeBinding, err error) {
-	queue, rest, found := strings.Cut(value, "={")
-	if !found {
+	parts := bindingPattern.FindStringSubmatch(value)
+	if parts == nil {
 		return "", binding, errBindingForm
 	}
+	queue, object := parts[1], parts[2]
 	var fields struct {
 		Exchange  string                    `json:"exchange"`
 		Kind      string                    `json:"kind"`
 		Key       string                    `json:"key"`
 		Arguments map[string]jsontext.Value `json:"arguments"`
 	}
-	if err := json.Unmarshal([]byte("{"+rest), &fields, json.RejectUnknownMembers(true)); err != nil {
+	if err := json.Unmarshal([]byte(object), &fields, json.RejectUnknownMembers(true)); err != nil {
 		return "", binding, fmt.Errorf("%w: %w", errBindingForm, describeJSONError(err))
 	}
 	binding = ladder.ExchangeBinding{

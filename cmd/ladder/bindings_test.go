@@ -23,7 +23,7 @@ import (
 var mailerBindings = []string{
 	`--binding=mailer={"exchange":"shop.events","key":"order.#"}`,
 	`--binding=mailer={"exchange":"shop.events"}`,
-	`--binding=mailer={"exchange":"amq.direct","key":"welcome"}`,
+	`--binding=mailer= {"exchange":"amq.direct","key":"welcome"}`,
 	`--binding=mailer={"exchange":"Shop:Jobs","key":"a,b;c:d={e} #*\\\"<\n\u0085ü"}`,
 	`--binding=mailer={"exchange":"Shop:Jobs","kind":"direct"}`,
 	`--binding=mailer={"exchange":"Shop:Jobs","kind":"direct"}`,
