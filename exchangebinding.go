@@ -17,8 +17,9 @@ import (
 //
 // While the exchange is missing, the consumer is unhealthy, but handles its retries and the other
 // messages in its queue. A deleted exchange takes its bindings with it. The consumer normally
-// notices that within 20 seconds. If the exchange is declared again sooner, the consumer restores
-// the bindings within two minutes. The queue misses the messages that are published until then.
+// notices that within 20 seconds. If a publisher or another consumer declares the exchange again
+// sooner, this consumer restores its bindings within two minutes. The queue misses the messages
+// that are published until then.
 //
 // On RabbitMQ 4.3.6 to 4.3.8, 4.4.0 and 4.4.1, a binding to an auto-delete exchange can damage the
 // virtual host. There, [Consumer.Run] refuses such an exchange with [ErrInvalidConfig]. The
