@@ -76,6 +76,7 @@ func TestEachKeyKeepsToItsOwnRate(t *testing.T) {
 	}
 	config := ladder.ConsumerConfig{KeyLimit: func(key string) ladder.Limit { return limits[key] }}
 	withLimits(t, config, func(t *testing.T, q *limitedQueue) {
+		t.Helper()
 		q.result = func(d *ladder.Delivery) error {
 			assert.Equal(t, 1, d.Attempt)
 			return nil
@@ -93,6 +94,7 @@ func TestEachKeyKeepsToItsOwnRate(t *testing.T) {
 func TestRetriesCountTowardsAKeysRate(t *testing.T) {
 	t.Parallel()
 	withLimits(t, ladder.ConsumerConfig{KeyLimit: always(oneIn(time.Hour))}, func(t *testing.T, q *limitedQueue) {
+		t.Helper()
 		q.result = func(*ladder.Delivery) error { return errors.New("refused") }
 		q.send("acme", 1)
 		q.Drain()
@@ -104,6 +106,7 @@ func TestWaitForALimitCountsTowardsMaxAge(t *testing.T) {
 	t.Parallel()
 	config := ladder.ConsumerConfig{KeyLimit: always(oneIn(time.Minute)), MaxAge: 10*time.Minute + 30*time.Second}
 	withLimits(t, config, func(t *testing.T, q *limitedQueue) {
+		t.Helper()
 		q.send("acme", 20)
 		q.Advance(config.MaxAge + time.Second)
 		assert.Len(t, q.starts["acme"], 11)
@@ -116,6 +119,7 @@ func TestWaitForALimitCountsTowardsMaxAge(t *testing.T) {
 func TestMessagesOfALimitedKeyMeetTheirDeadlineIfTheRateAllows(t *testing.T) {
 	t.Parallel()
 	withLimits(t, ladder.ConsumerConfig{KeyLimit: always(oneIn(time.Second))}, func(t *testing.T, q *limitedQueue) {
+		t.Helper()
 		deadline := ladder.WithDeadline(time.Now().Add(100 * time.Second))
 		for range 120 {
 			require.NoError(t, q.Publisher().Publish(t.Context(), "work", amqp.Publishing{Type: "acme"}, deadline))
@@ -130,6 +134,7 @@ func TestKeyLimitWorksBesideARateLimit(t *testing.T) {
 	t.Parallel()
 	config := ladder.ConsumerConfig{KeyLimit: always(oneIn(time.Second)), RateLimit: ladder.Rate{Messages: 10}}
 	withLimits(t, config, func(t *testing.T, q *limitedQueue) {
+		t.Helper()
 		for i := range 3 {
 			q.send(fmt.Sprint(i), 100)
 		}
@@ -153,6 +158,7 @@ func TestBadLimitIsAFailedAttempt(t *testing.T) {
 		"no such merchant":    func(string) ladder.Limit { panic("no such merchant") },
 	} {
 		withLimits(t, ladder.ConsumerConfig{KeyLimit: keyLimit}, func(t *testing.T, q *limitedQueue) {
+			t.Helper()
 			q.send("acme", 1)
 			q.Drain()
 			assert.Empty(t, q.starts)

@@ -35,7 +35,7 @@ var mailerBindings = []string{
 func (h eventsHost) exported() (objects []string) {
 	h.t.Helper()
 	var export struct{ Exchanges, Bindings []json.RawMessage }
-	require.NoError(h.t, json.Unmarshal([]byte(h.api(http.MethodGet, "definitions", "", "")), &export))
+	require.NoError(h.t, json.Unmarshal([]byte(h.callDefinitions(http.MethodGet, "")), &export))
 	for _, object := range slices.Concat(export.Exchanges, export.Bindings) {
 		if !strings.Contains(string(object), "ladder.") {
 			objects = append(objects, strings.ReplaceAll(string(object), h.vhost, "VHOST"))
@@ -66,7 +66,7 @@ func TestDeclareAndAnImportMakeTheSameBindings(t *testing.T) {
 	file := imported.do("definitions --vhost= --consumer mailer", mailerBindings...).out
 	assert.NotContains(t, file, `"name": "shop.events"`)
 	assert.Equal(t, 1, strings.Count(file, `"name": "Shop:Jobs"`))
-	imported.api(http.MethodPost, "definitions", "", file)
+	imported.callDefinitions(http.MethodPost, file)
 	assert.Equal(t, want, imported.exported())
 
 	for _, h := range []eventsHost{declared, imported} {
@@ -90,7 +90,7 @@ func TestAnImportKeepsAnExistingExchange(t *testing.T) {
 	t.Parallel()
 	h := newEventsHost(t)
 	const binding = `--binding=mailer={"exchange":"shop.events","kind":"direct","key":"order.*"}`
-	h.api(http.MethodPost, "definitions", "", h.do("definitions --vhost= --consumer mailer", binding).out)
+	h.callDefinitions(http.MethodPost, h.do("definitions --vhost= --consumer mailer", binding).out)
 	assert.True(t, h.reachesMailer("shop.events", "order.placed", nil), "it is still a topic exchange")
 }
 
@@ -276,7 +276,7 @@ func TestWrongBindings(t *testing.T) {
 	} {
 		for _, line := range commands {
 			r := command(t, slices.Concat(line, []string{"--binding", `q={"exchange":"first","kind":"topic"}`, "--binding", binding})...)
-			assert.Equal(t, exitUsage, r.code, line, binding)
+			assert.Equal(t, exitUsage, r.code, "%v %s", line, binding)
 			assert.Contains(t, unwrapped(r.err), want, line)
 			assert.Empty(t, r.out)
 		}

@@ -15,9 +15,9 @@ func TestExchangeFlagOfDefinitions(t *testing.T) {
 	h, restored := newEventsHost(t), newEventsHost(t)
 	file := h.do("definitions --vhost= --exchange shop.events").out
 	assert.NotContains(t, file, `"name": "shop.events"`)
-	h.api(http.MethodPost, "definitions", "", file)
-	export := fileForExchanges(t, h.api(http.MethodGet, "definitions", "", ""))
-	restored.api(http.MethodPost, "definitions", "", h.do("definitions --complete", export).out)
+	h.callDefinitions(http.MethodPost, file)
+	export := fileForExchanges(t, h.callDefinitions(http.MethodGet, ""))
+	restored.callDefinitions(http.MethodPost, h.do("definitions --complete", export).out)
 	for _, host := range []eventsHost{h, restored} {
 		host.do("publish --exchange shop.events order.expired 300ms")
 		host.expect("order.expired", "input")

@@ -132,10 +132,10 @@ func (h eventsHost) expect(key, body string) {
 	})
 }
 
-// api calls the management API for the virtual host, and returns the answer.
-func (h eventsHost) api(method, kind, rest, body string) string {
+// callDefinitions exports or imports the definitions of the virtual host, and returns the answer.
+func (h eventsHost) callDefinitions(method, body string) string {
 	h.t.Helper()
-	address := h.broker.ManagementURL() + "/api/" + kind + "/" + h.vhost + rest
+	address := h.broker.ManagementURL() + "/api/definitions/" + h.vhost
 	request, err := http.NewRequestWithContext(h.t.Context(), method, address, strings.NewReader(body))
 	require.NoError(h.t, err)
 	request.Header.Set("Content-Type", "application/json")

@@ -61,10 +61,10 @@ func (m *model) mostRunning(key string) (most int) {
 	return most
 }
 
-// startsBetween counts the calls of a key that have started in a period.
-func (m *model) startsBetween(key string, from, until time.Duration) int {
+// startsBetween counts the calls of firstKey that have started in a period.
+func (m *model) startsBetween(from, until time.Duration) int {
 	outside := func(c call) bool { return c.from < from || c.from >= until }
-	return len(slices.DeleteFunc(m.callsOf(key), outside))
+	return len(slices.DeleteFunc(m.callsOf(firstKey), outside))
 }
 
 func TestKeysKeepToTheirRateAndUseIt(t *testing.T) {
@@ -177,9 +177,9 @@ func TestChangedLimitApplies(t *testing.T) {
 		m.after(time.Minute, func() { limit = fiveASecond })
 		m.after(5*time.Minute, func() { limit = Limit{Interval: time.Second} })
 		m.run(7 * time.Minute)
-		assert.Equal(t, 3, m.startsBetween(firstKey, 0, time.Minute))
-		assert.InDelta(t, 600, m.startsBetween(firstKey, 3*time.Minute, 5*time.Minute), 30)
-		assert.InDelta(t, 60, m.startsBetween(firstKey, 5*time.Minute+rateWindow, 6*time.Minute+rateWindow), 3)
+		assert.Equal(t, 3, m.startsBetween(0, time.Minute))
+		assert.InDelta(t, 600, m.startsBetween(3*time.Minute, 5*time.Minute), 30)
+		assert.InDelta(t, 60, m.startsBetween(5*time.Minute+rateWindow, 6*time.Minute+rateWindow), 3)
 	})
 }
 
@@ -299,6 +299,6 @@ func TestNewBurstDoesNotWaitForABacklogThatIsGone(t *testing.T) {
 			m.after(time.Minute, func() { m.send(300, 1) })
 		})
 		m.run(time.Hour)
-		assert.Equal(t, 300, m.startsBetween(firstKey, 16*time.Minute, 17*time.Minute+5*time.Second))
+		assert.Equal(t, 300, m.startsBetween(16*time.Minute, 17*time.Minute+5*time.Second))
 	})
 }

@@ -105,7 +105,10 @@ func TestKeyLimitSpacesACustomersCalls(t *testing.T) {
 	config.Key = func(d *ladder.Delivery) string { return d.Type }
 	// docs: begin
 	config.KeyLimit = func(customer string) ladder.Limit {
-		return ladder.Limit{Rate: ladder.Rate{Messages: 5}, Concurrency: 2} // zero means no limit
+		if customer == "acme" {
+			return ladder.Limit{Rate: ladder.Rate{Messages: 5}, Concurrency: 2}
+		}
+		return ladder.Limit{} // no limit
 	}
 	// docs: end
 	l, err := ladder.New(ladder.Config{})
@@ -116,12 +119,13 @@ func TestKeyLimitSpacesACustomersCalls(t *testing.T) {
 			calls[d.Type]++
 			return nil
 		})
-		for i := range 200 {
-			b.Enqueue("hooks", amqp.Publishing{Type: fmt.Sprint(i % 2)})
+		for range 100 {
+			b.Enqueue("hooks", amqp.Publishing{Type: "acme"})
+			b.Enqueue("hooks", amqp.Publishing{Type: "globex"})
 		}
 		b.Advance(10*time.Second - time.Millisecond)
 	})
-	assert.Equal(t, map[string]int{"0": 50, "1": 50}, calls)
+	assert.Equal(t, map[string]int{"acme": 50, "globex": 100}, calls)
 }
 
 // Each of 300 customers has one message, and the dependency that they share is down for an hour.

@@ -76,8 +76,8 @@ func (s *shopSite) handle(_ context.Context, d *ladder.Delivery) error {
 // run returns the error of a consumer that must not start.
 func (s *shopSite) run() error { return s.consumer().Run(testwait.Context(s.t), s.handle) }
 
-func (s *shopSite) declareShop(kind string) {
-	require.NoError(s.t, s.ch.ExchangeDeclare("shop", kind, true, false, false, false, nil))
+func (s *shopSite) declareShop() {
+	require.NoError(s.t, s.ch.ExchangeDeclare("shop", amqp.ExchangeTopic, true, false, false, false, nil))
 }
 
 func (s *shopSite) waitFor(what string, holds func() bool) {
@@ -114,7 +114,7 @@ func TestBindingsWorkWithRetriesPatternsAndDelays(t *testing.T) {
 		return map[int]error{1: fixture.ErrTest}[d.Attempt]
 	}
 	fixture.Start(t, s.ladder, s.config, ladder.Mux{"order.*": failOnce, "": s.handle}.Handle)
-	s.declareShop("topic") // fails unless the exchange is durable and has no arguments
+	s.declareShop() // fails unless the exchange is durable and has no arguments
 	declareTwinQueue(t, s.url, "audit", nil)
 	require.NoError(t, s.ch.QueueBind("audit", "order.#", "shop", false, nil))
 
@@ -181,7 +181,7 @@ func TestMissingExchangeHoldsUpNothingElse(t *testing.T) {
 func TestBindingsReturnAfterADeletedQueueAndAReconnect(t *testing.T) {
 	t.Parallel()
 	s := newShopSite(t, "")
-	s.declareShop("topic")
+	s.declareShop()
 	proxy, through := brokertest.Proxied(t, s.url)
 	s.connectTo(through)
 	c := s.consumer()
@@ -205,7 +205,7 @@ func TestBindingsReturnAfterADeletedExchange(t *testing.T) {
 		t.Run("Kind="+kind, func(t *testing.T) {
 			t.Parallel()
 			s := newShopSite(t, kind)
-			s.declareShop("topic")
+			s.declareShop()
 			c := s.consumer()
 			fixture.Internals.BinderOf(c).SetRenewInterval(300 * time.Millisecond)
 			fixture.StartConsumer(t, c, s.handle)
@@ -213,12 +213,12 @@ func TestBindingsReturnAfterADeletedExchange(t *testing.T) {
 			require.NoError(t, s.ch.ExchangeDelete("shop", false, false))
 			if kind == "" {
 				s.waitFor("the consumer stays healthy", func() bool { return c.Healthy() != nil })
-				s.declareShop("topic")
+				s.declareShop()
 			}
 			s.waitUntilBound("order.after-deletion")
 
 			require.NoError(t, s.ch.ExchangeDelete("shop", false, true))
-			s.declareShop("topic")
+			s.declareShop()
 			s.waitUntilBound("order.after-replacement")
 			s.waitFor("the consumer stays unhealthy", func() bool { return c.Healthy() == nil })
 		})
@@ -278,7 +278,7 @@ func TestBindingsNeedPermissions(t *testing.T) {
 			t.Parallel()
 			s := newShopSite(t, c.kind)
 			if c.exists {
-				s.declareShop("topic")
+				s.declareShop()
 			}
 			s.connectAs(c.configure, c.read)
 			if c.refusal == "" {

@@ -110,7 +110,7 @@ func (m *merchant) summary(since time.Time) string {
 
 func callMerchant(ctx context.Context, server *httptest.Server, name string) error {
 	start := time.Now()
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, server.URL+"/"+name, nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, server.URL+"/"+name, http.NoBody)
 	if err != nil {
 		return err
 	}
