@@ -101,6 +101,7 @@ func TestDeferralsDoNotFloodTheJournal(t *testing.T) {
 			retry, untried = w.deliver("ann", retry, down), w.deliver("ann", untried, down)
 			time.Sleep(time.Second)
 		}
+		synctest.Wait() // the waiting messages are counted at this instant, and must still be held back
 		w.deliver("ann", retry, nil)
 		w.deliver("ann", untried, nil)
 	})
