@@ -26,9 +26,16 @@ const (
 	// again. A slow key needs the most, because its messages can't wait in a consumer for their turn.
 	minOversupply = 2
 	maxOversupply = 12
-	// Within those bounds, a message of each key returns to each consumer once in returnInterval.
-	returnInterval = time.Second / 2
 )
+
+// returnInterval returns how often a message of each limited key should return to this consumer,
+// within the bounds of the oversupply.
+func (s *Scheduler[T]) returnInterval() time.Duration {
+	if s.capacity == 0 { // only a message whose turn is near can stay
+		return time.Second / 8
+	}
+	return time.Second / 2
+}
 
 // A turn says how soon a key's limit lets this consumer start its messages. The zero value stands
 // for a key without a limit.
@@ -171,7 +178,7 @@ func (g *Gate) RunsLimitedHandlers() bool {
 // deferToTurn returns how long a message waits in the ladder for its key's limit. Each consumer
 // lets the messages that it defers return in step with its own share, so that all consumers
 // together need no common schedule. g.mu must be locked.
-func (g *Gate) deferToTurn(k *keyState, t turn, now time.Time) time.Duration {
+func (g *Gate) deferToTurn(k *keyState, t turn, returnInterval time.Duration, now time.Time) time.Duration {
 	age, backoff := g.countDeferral(k, now)
 	longest := min(lookahead(age, backoff), maxLimitDeferral, g.config.Horizon)
 	spacing := t.interval / minOversupply
