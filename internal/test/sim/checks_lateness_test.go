@@ -100,7 +100,9 @@ func (c *checker) copied(d *deliveryState, stored message) {
 	isHeld := !k.heldSince.IsZero()
 	wasHeld := !k.releasedAt.Before(d.sent)
 	deferred := isDeferred(stored)
-	if deferred && (isHeld || wasHeld || d.limit.isSet() || c.scenario.has(pause)) {
+	// After a limit is lifted, a message still waits behind those that arrived before.
+	wasLimited := d.limit.isSet() || c.scenario.firstLimits[d.key].isSet()
+	if deferred && (isHeld || wasHeld || wasLimited || c.scenario.has(pause)) {
 		d.wait.excused = true
 	}
 	// A message also stays deferred if it is set aside without its key, or moved to the end of its
