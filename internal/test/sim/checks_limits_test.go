@@ -105,8 +105,8 @@ func (c *checker) handlerTimeSince(since time.Time) (busy time.Duration) {
 	return busy
 }
 
-// checkLimitsAreUsed checks that undisturbed and equal consumers work off each key's backlog at 90
-// % of its rate. Their handlers must be fast, or the rate is not what they wait for.
+// checkLimitsAreUsed checks that undisturbed and equal consumers work off each key's backlog at
+// 90 % of its rate. Their handlers must be fast, or the rate is not what they wait for.
 func (c *checker) checkLimitsAreUsed() {
 	const usedPart = 0.9
 	s := c.scenario
@@ -125,10 +125,15 @@ func (c *checker) checkLimitsAreUsed() {
 			from = latest(from, c.messages[d.body].firstArrived)
 		}
 		backlog := slices.DeleteFunc(slices.Clone(calls), func(d *deliveryState) bool { return d.call.started.Before(from) })
-		took := calls[len(calls)-1].call.started.Sub(from)
+		if len(backlog) <= s.replicas {
+			continue
+		}
+		// The last messages can meet a consumer that has just used its share, and each such miss costs
+		// a unit of the ladder.
+		backlog = backlog[:len(backlog)-s.replicas]
+		took := backlog[len(backlog)-1].call.started.Sub(from)
 		ideal := time.Duration(len(backlog)) * interval
-		// The last messages can all meet one consumer, which has only its share of the rate.
-		lastRound := time.Duration(s.replicas) * interval
+		lastRound := time.Duration(s.replicas)*interval + time.Second
 		if usedPart*(took-joinTime-lastRound).Seconds() > ideal.Seconds() {
 			c.history.failf("the key %q took %v for a backlog of %v", key, took, ideal)
 		}
