@@ -3,8 +3,8 @@ module github.com/rabbitladder/ladder/ladderui
 go 1.27.0
 
 require (
-	github.com/chromedp/cdproto v0.162.8
-	github.com/chromedp/chromedp v0.25.0
+	github.com/chromedp/cdproto v0.162.11
+	github.com/chromedp/chromedp v0.25.3
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/rabbitladder/ladder v0.0.0
 	github.com/rabbitladder/ladder/timer v0.0.0
