@@ -16,12 +16,11 @@ const (
 	lastPort  = 32000
 )
 
-// given are the ports that freePorts has returned. It never returns a port twice, because a server
-// can take seconds until it listens.
-var given sync.Map
+// reservations keeps the garbage collector from closing the sockets of reserve.
+var reservations sync.Map
 
-// freePorts returns n free ports of 127.0.0.1. Another process can still take one before it is
-// used. The ports are random, which makes that rare.
+// freePorts returns n free TCP ports of 127.0.0.1. While this process runs, no other call returns
+// them, in any process.
 func freePorts(ctx context.Context, n int) ([]int, error) {
 	var ports []int
 	for range 1000 {
@@ -29,15 +28,27 @@ func freePorts(ctx context.Context, n int) ([]int, error) {
 			return ports, nil
 		}
 		port := firstPort + rand.IntN(lastPort-firstPort)
-		listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp4", loopback(port))
-		if err != nil || listener.Close() != nil {
-			continue
-		}
-		if _, taken := given.LoadOrStore(port, true); !taken {
+		if reserve(ctx, port) && isFree(ctx, port) {
 			ports = append(ports, port)
 		}
 	}
 	return nil, fmt.Errorf("cannot find %d free ports between %d and %d", n, firstPort, lastPort)
+}
+
+// reserve takes the UDP port of the same number, as a lock that ends with this process. The TCP
+// port alone looks free while its server starts or is down.
+func reserve(ctx context.Context, port int) bool {
+	socket, err := (&net.ListenConfig{}).ListenPacket(ctx, "udp4", loopback(port))
+	if err != nil {
+		return false
+	}
+	reservations.Store(port, socket)
+	return true
+}
+
+func isFree(ctx context.Context, port int) bool {
+	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp4", loopback(port))
+	return err == nil && listener.Close() == nil
 }
 
 // loopback returns the address of a port of 127.0.0.1.

@@ -1,12 +1,15 @@
 package main
 
 import (
+	"net"
+	"runtime"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
 
-// Brokers of one process start side by side, and listen seconds after they got their ports.
+// Servers start side by side, and listen seconds after they got their ports.
 func TestFreePortsAreGivenOnce(t *testing.T) {
 	t.Parallel()
 	seen := map[int]bool{}
@@ -18,4 +21,17 @@ func TestFreePortsAreGivenOnce(t *testing.T) {
 			seen[port] = true
 		}
 	}
+}
+
+// Each package's tests start their servers through another process, which shares only the sockets
+// with this one.
+func TestAGivenPortStaysReserved(t *testing.T) {
+	t.Parallel()
+	ports, err := freePorts(t.Context(), 1)
+	require.NoError(t, err)
+	runtime.GC()
+
+	_, err = (&net.ListenConfig{}).ListenPacket(t.Context(), "udp4", loopback(ports[0]))
+	require.ErrorIs(t, err, syscall.EADDRINUSE)
+	require.True(t, isFree(t.Context(), ports[0]), "the server cannot listen")
 }
