@@ -19,6 +19,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
+	"github.com/rabbitladder/ladder/internal/version"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -91,8 +92,9 @@ func TestGlance(t *testing.T) {
 	s := newSite(t, brokertest.For(t).Broker, fixture.Slow(), func(c *ops.Config) { c.FailedQueues = []string{"inbox.dead", "not-there"} })
 	unlimited := amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": int64(math.MaxInt32)}
 	queueLike(failedQueue, unlimited)(s)
-	queueLike("inbox.dead", amqp.Table{"x-queue-type": "quorum"})(s) // RabbitMQ 4 drops after 20 requeues
-	queueLike("foreign.failed", unlimited)(s)                        // its queue is not bound here
+	queueLike("inbox.dead", amqp.Table{"x-queue-type": "quorum"})(s)
+	hasDefaultLimit := version.AtLeast(s.broker.Version(), 4, 0, 0)
+	queueLike("foreign.failed", unlimited)(s) // its queue is not bound here
 	queueLike("foreign", nil)(s)
 	top := s.ladder.Level(s.ladder.Config().Levels - 1)
 	for queue, n := range map[string]int{failedQueue: 1, "inbox.dead": 2, "foreign.failed": 1, top: 3, s.ladder.ParkingQueue(): 4} {
@@ -102,7 +104,7 @@ func TestGlance(t *testing.T) {
 	}
 	blind := s.newOperator(withoutAPI)
 	for o, failed := range map[*ops.Operator][]ops.FailedQueue{
-		s.operator: {{Queue: "inbox.dead", Ready: 2, Limited: true}, {Queue: failedQueue, Ready: 1}}, blind: nil,
+		s.operator: {{Queue: "inbox.dead", Ready: 2, Limited: hasDefaultLimit}, {Queue: failedQueue, Ready: 1}}, blind: nil,
 	} {
 		s.until("it has counted all", func() bool {
 			report, err := o.Glance(testwait.Context(t))
