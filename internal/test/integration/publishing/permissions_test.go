@@ -190,6 +190,7 @@ func TestForbiddenDestinationAmongOthers(t *testing.T) {
 	o := &fixture.Outcomes{}
 	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: b.connection(o)})
 	const each = 1000
+	loginsBefore := b.fetched.Load() // with holding queues, the start needs a second login
 	began := time.Now()
 	ctx := fixture.Unhurried(t)
 	var publishing sync.WaitGroup
@@ -207,5 +208,6 @@ func TestForbiddenDestinationAmongOthers(t *testing.T) {
 	got.WaitFor(t, each)
 	_, events := o.Seen()
 	assert.Equal(t, []string{"up"}, events)
-	assert.LessOrEqual(t, int(b.fetched.Load()), 2+int(time.Since(began)/(4*time.Second)), "the connection, and some logins to make sure")
+	logins := int(b.fetched.Load() - loginsBefore)
+	assert.LessOrEqual(t, logins, 1+int(time.Since(began)/(4*time.Second)), "only a few logins, to make sure")
 }
