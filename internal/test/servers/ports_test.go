@@ -24,9 +24,9 @@ func TestFreePortsAreGivenOnce(t *testing.T) {
 }
 
 // Each package's tests start their servers through another process, which shares only the sockets
-// with this one.
+// with this one. The test is not parallel, because other tests fork, and a new process keeps the
+// listener of isFree open until it executes its program.
 func TestAGivenPortStaysReserved(t *testing.T) {
-	t.Parallel()
 	ports, err := freePorts(t.Context(), 1)
 	require.NoError(t, err)
 	runtime.GC()
