@@ -13,6 +13,13 @@ import (
 func TestFreePortsAreGivenOnce(t *testing.T) {
 	t.Parallel()
 	seen := map[int]bool{}
+	t.Cleanup(func() {
+		for port := range seen {
+			reserved, _ := reservations.LoadAndDelete(port)
+			socket, _ := reserved.(net.PacketConn)
+			require.NoError(t, socket.Close())
+		}
+	})
 	for range 100 {
 		ports, err := freePorts(t.Context(), 20)
 		require.NoError(t, err)
