@@ -45,22 +45,29 @@ type execution struct {
 	} `json:"Plan"`
 }
 
-// An explainedSite records the statements of its pool, which has one connection.
+// An explainedSite records the statements of its pool.
 type explainedSite struct {
 	site
 	mu         sync.Mutex
 	executions []execution
 }
 
-// explained lowers the threshold for compiling to a hundredth, so that deadRows count as 2 million.
+// explained has one connection, so that repeated statements use their cached plans.
 func (s *site) explained() *explainedSite {
+	s.Helper()
+	return s.explainedWith(1)
+}
+
+// explainedWith lowers the threshold for compiling to a hundredth, so that deadRows count as
+// 2 million.
+func (s *site) explainedWith(maxConns int32) *explainedSite {
 	s.Helper()
 	if s.ask(s.pool, `current_setting('is_superuser')`) != "on" {
 		s.Skip("auto_explain needs a superuser")
 	}
 	e := &explainedSite{site: *s}
 	config := s.pool.Config()
-	config.MaxConns = 1
+	config.MaxConns = maxConns
 	config.ConnConfig.OnNotice = e.record
 	config.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, `LOAD 'auto_explain'; SET auto_explain.log_min_duration = 0; SET auto_explain.log_level = notice;
@@ -212,6 +219,8 @@ func TestCallsWithAPrefixReadNoOtherDeadKeys(t *testing.T) {
 	explained.assertCheap("starts_with")
 }
 
+// On a busy machine, a statement can run into the relay's timeout. So the relay has a connection
+// for each of its loops, and each awaited statement comes again.
 func TestFaultRelayFindsItsRowsByTheirKeys(t *testing.T) {
 	t.Parallel()
 	for _, inFlight := range []int{0, 2} {
@@ -220,12 +229,12 @@ func TestFaultRelayFindsItsRowsByTheirKeys(t *testing.T) {
 			s, url := newSite(t), brokertest.VHost(t)
 			s.addDeadRows(200)
 			s.analyzeOutbox(inFlight)
-			s.schedule(timer.Timer{Destination: "slow"}) // its lease is renewed
 			s.schedule(timer.Timer{Destination: timer.ToExchange("missing", "")})
-			s.repeat(timer.Recurring{Key: "leap day", Cron: "0 0 29 2 *"})
+			s.repeat(timer.Recurring{Destination: "slow", Key: "renewed", Cron: "@every 20s"})
 			s.run(`UPDATE ladder.recurring SET next = now()`)
-			explained := s.explained()
-			explained.relay(pacedPublisher(t, url, ".slow", 6*time.Second), timer.RelayConfig{Logger: slog.New(slog.DiscardHandler)})
+			explained := s.explainedWith(s.pool.Config().MaxConns)
+			logger := slog.New(slog.NewTextHandler(t.Output(), nil))
+			explained.relay(pacedPublisher(t, url, ".slow", 6*time.Second), timer.RelayConfig{Logger: logger})
 			for _, statement := range []string{"FOR UPDATE", "DELETE FROM", "SET error", "SET retry_at", "SELECT destination, key, message_id"} {
 				explained.assertCheap(statement, "unnest($1")
 			}
