@@ -229,8 +229,10 @@ func TestFaultRelayFindsItsRowsByTheirKeys(t *testing.T) {
 			s, url := newSite(t), brokertest.VHost(t)
 			s.addDeadRows(200)
 			s.analyzeOutbox(inFlight)
-			s.schedule(timer.Timer{Destination: timer.ToExchange("missing", "")})
-			s.repeat(timer.Recurring{Destination: "slow", Key: "renewed", Cron: "@every 20s"})
+			for _, key := range []string{"a", "b"} { // one row alone is too cheap to be compiled
+				s.schedule(timer.Timer{Destination: timer.ToExchange("missing", ""), Key: key})
+				s.repeat(timer.Recurring{Destination: "slow", Key: key, Cron: "@every 20s"})
+			}
 			s.run(`UPDATE ladder.recurring SET next = now()`)
 			explained := s.explainedWith(s.pool.Config().MaxConns)
 			logger := slog.New(slog.NewTextHandler(t.Output(), nil))
