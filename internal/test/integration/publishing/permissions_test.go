@@ -72,6 +72,7 @@ func TestPublisherLogsInAgainWhenItsPermissionsEnd(t *testing.T) {
 	b := newBadge(t, url)
 	p := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: b.connection(nil)})
 	require.NoError(t, p.PublishDelayed(testwait.Context(t), "work", 0, amqp.Publishing{}))
+	loginsBefore := b.fetched.Load()
 	const rounds = 3
 	for range rounds {
 		b.expire()
@@ -81,8 +82,13 @@ func TestPublisherLogsInAgainWhenItsPermissionsEnd(t *testing.T) {
 	// A channel can continue with the permissions that RabbitMQ has checked for it before. With
 	// holding queues, one channel can carry all of "work". Another destination needs a new one.
 	require.NoError(t, p.PublishDelayed(testwait.Context(t), "elsewhere", 50*time.Millisecond, amqp.Publishing{}))
-	assert.Greater(t, b.fetched.Load(), int32(1))
-	assert.LessOrEqual(t, b.fetched.Load(), int32(1+2*rounds), "the first login, and each time one to find out and one to continue")
+	logins := int(b.fetched.Load() - loginsBefore)
+	assert.Positive(t, logins)
+	perRound := 2 // one to find out, and one to continue
+	if brokertest.UsesHolding(t, l, url) {
+		perRound += 3 // each echo logs in too, and a slow echo is repeated
+	}
+	assert.LessOrEqual(t, logins, rounds*perRound, "the messages of a batch share their logins")
 }
 
 // TestConsumerLogsInAgainWhenItsPermissionsEnd has a handler at work at that moment. Its message
