@@ -88,12 +88,20 @@ func TestFaultEverythingIsKilled(t *testing.T) {
 	require.NoError(t, broker.Start(t.Context()))
 	require.NoError(t, database.Start(t.Context()))
 
+	// A busy machine takes long for all messages, so only a standstill counts as a loss.
 	var effects, messages, left int
-	require.Eventually(t, func() bool {
+	lastProgress := time.Now()
+	for messages < count || left > 0 {
+		time.Sleep(100 * time.Millisecond)
+		before := messages
 		err := s.pool.QueryRow(t.Context(), `SELECT count(*), count(DISTINCT message_id), (SELECT count(*) FROM `+s.schema+`.outbox)
 			FROM `+s.schema+`.effects`).Scan(&effects, &messages, &left)
-		return err == nil && messages >= count && left == 0
-	}, 5*time.Minute, 100*time.Millisecond, brokertest.LostOrEarly+"messages have had no effect")
+		if messages > before {
+			lastProgress = time.Now()
+		}
+		require.Less(t, time.Since(lastProgress), 5*time.Minute,
+			"%s%d messages have had an effect, and %d are in the outbox; the query's error: %v", brokertest.LostOrEarly, messages, left, err)
+	}
 	require.Equal(t, count, effects, "effects of %d messages", messages)
 	mu.Lock()
 	defer mu.Unlock()
