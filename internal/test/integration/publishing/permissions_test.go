@@ -86,7 +86,7 @@ func TestPublisherLogsInAgainWhenItsPermissionsEnd(t *testing.T) {
 	assert.Positive(t, logins)
 	perRound := 2 // one to find out, and one to continue
 	if brokertest.UsesHolding(t, l, url) {
-		perRound += 3 // each echo logs in too, and a slow echo is repeated
+		perRound++ // the echo on the new connection logs in too
 	}
 	assert.LessOrEqual(t, logins, rounds*perRound, "the messages of a batch share their logins")
 }
