@@ -1,4 +1,6 @@
-package wire
+// Package copies tells the copies that handlers make of a message from its duplicates, although all
+// have one MessageId. It does no I/O.
+package copies
 
 import (
 	"context"
@@ -9,9 +11,11 @@ import (
 	"strings"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// HeaderCopies records which queues' handlers have copied a message with its MessageId. It has a word
+// Header records which queues' handlers have copied a message with its MessageId. It has a word
 // for each queue, of the form "handler:round:destination":
 //
 //   - handler is a digest of the queue and the MessageId.
@@ -19,7 +23,7 @@ import (
 //   - destination is a digest of the destination with which the message first came to the queue.
 //
 // The name is not reserved, so publishers, retries and replays keep the header.
-const HeaderCopies = "ladder.copies"
+const Header = "ladder.copies"
 
 // A FollowUp is a copy that has returned to the queue whose handler has made it, with the MessageId
 // of its original.
@@ -33,7 +37,7 @@ type FollowUp struct {
 
 // FollowUpOf reports whether a message that has come to a queue is a FollowUp.
 func FollowUpOf(d *amqp.Delivery, queue, destination string) (FollowUp, bool) {
-	words, _ := d.Headers[HeaderCopies].(string)
+	words, _ := d.Headers[Header].(string)
 	if words == "" {
 		return FollowUp{}, false
 	}
@@ -47,21 +51,21 @@ func FollowUpOf(d *amqp.Delivery, queue, destination string) (FollowUp, bool) {
 	return FollowUp{}, false
 }
 
-// maxCopyingQueues limits the words of HeaderCopies, which would otherwise grow without end if each
+// maxCopyingQueues limits the words of Header, which would otherwise grow without end if each
 // copy went to a new queue.
 const maxCopyingQueues = 32
 
-// MarkCopy records in the headers of a copy that a handler of the queue has made it from d.
-func MarkCopy(headers amqp.Table, d *amqp.Delivery, queue, destination string) {
+// Mark records in the headers of a copy that a handler of the queue has made it from d.
+func Mark(headers amqp.Table, d *amqp.Delivery, queue, destination string) {
 	f, isFollowUp := FollowUpOf(d, queue, destination)
 	if !isFollowUp {
 		f.firstDestination = digest(destination)
 	}
 	handler := digest(queue, d.MessageId)
-	stored, _ := d.Headers[HeaderCopies].(string)
+	stored, _ := d.Headers[Header].(string)
 	words := slices.DeleteFunc(strings.Fields(stored), func(word string) bool { return strings.HasPrefix(word, handler) })
 	words = append(words, fmt.Sprintf("%s:%d:%s", handler, f.round+1, f.firstDestination))
-	headers[HeaderCopies] = strings.Join(words[max(len(words)-maxCopyingQueues, 0):], " ")
+	headers[Header] = strings.Join(words[max(len(words)-maxCopyingQueues, 0):], " ")
 }
 
 // ID identifies the follow-up and its duplicates.
@@ -77,7 +81,7 @@ func (f FollowUp) IDOfAllRounds() string {
 
 // derivedID returns an identifier that would fit into a MessageId. Users' databases store it.
 func (f FollowUp) derivedID(suffix string) string {
-	return Truncate(f.messageID, 200) + "~" + digest(f.messageID, suffix)
+	return wire.Truncate(f.messageID, 200) + "~" + digest(f.messageID, suffix)
 }
 
 // digest returns 16 hexadecimal digits. They are stored, so their calculation must not change.

@@ -1,4 +1,4 @@
-package wire
+package copies
 
 import (
 	"strconv"
@@ -13,7 +13,7 @@ import (
 // passOn returns a copy that a handler of the queue has made of a message for "paid".
 func passOn(d *amqp.Delivery, queue string) *amqp.Delivery {
 	copied := &amqp.Delivery{MessageId: d.MessageId, Headers: amqp.Table{}}
-	MarkCopy(copied.Headers, d, queue, "paid")
+	Mark(copied.Headers, d, queue, "paid")
 	return copied
 }
 
@@ -44,7 +44,7 @@ func TestHeaderKeepsTheLatestQueues(t *testing.T) {
 	for i := range 1000 {
 		d = passOn(passOn(d, "orders"), "pod-"+strconv.Itoa(i))
 	}
-	assert.Less(t, len(d.Headers[HeaderCopies].(string)), 1500)
+	assert.Less(t, len(d.Headers[Header].(string)), 1500)
 	f, _ := FollowUpOf(d, "orders", "paid")
 	assert.Equal(t, 1000, f.round)
 }
@@ -56,7 +56,7 @@ func FuzzFollowUp(f *testing.F) {
 	f.Add("x"+digest("orders", "17")+":1:a", "17")
 	f.Add("\xff", strings.Repeat("é", 127))
 	f.Fuzz(func(t *testing.T, header, id string) {
-		d := &amqp.Delivery{MessageId: id, Headers: amqp.Table{HeaderCopies: header}}
+		d := &amqp.Delivery{MessageId: id, Headers: amqp.Table{Header: header}}
 		before, _ := FollowUpOf(d, "orders", "paid")
 		after, ok := FollowUpOf(passOn(d, "orders"), "orders", "paid")
 		require.True(t, ok)
