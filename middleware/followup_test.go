@@ -2,6 +2,8 @@ package middleware_test
 
 import (
 	"context"
+	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -91,4 +93,29 @@ func consumeSteps(t *testing.T, b *laddertest.Broker, steps map[string]step) (ca
 		b.Consume(ladder.ConsumerConfig{Queue: queue, Destinations: list}, once(handle))
 	}
 	return calls
+}
+
+func TestLoopOfCopiesIsLoggedOnce(t *testing.T) {
+	t.Parallel()
+	for rounds, warnings := range map[int]int{99: 0, 100: 1, 250: 1} {
+		l, err := ladder.New(ladder.Config{})
+		require.NoError(t, err)
+		laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) { //nolint:thelper // it is the test
+			var log strings.Builder
+			config := queueFor("audit", "paid")
+			config.Connection = &ladder.Connection{Logger: slog.New(slog.NewTextHandler(&log, nil))}
+			calls := 0
+			once := middleware.Deduplicate(new(laddertest.Claimer), nil)
+			b.Consume(config, once(func(ctx context.Context, d *ladder.Delivery) error {
+				if calls++; calls > rounds {
+					return nil
+				}
+				return b.Publisher().Publish(ctx, "paid", d.Publishing())
+			}))
+			require.NoError(t, b.Publisher().Publish(t.Context(), "paid", amqp.Publishing{MessageId: "17"}))
+			b.Drain()
+			assert.Equal(t, rounds+1, calls)
+			assert.Equal(t, warnings, strings.Count(log.String(), "may be in a loop"), log.String())
+		})
+	}
 }

@@ -37,8 +37,6 @@ func (s shop) place(w http.ResponseWriter, r *http.Request) {
 
 func (s shop) ship(ctx context.Context, o order, d *ladder.Delivery) error {
 	log.Printf("order %d is shipped", o.Number)
-	// The copy can keep its MessageId, because it goes to another queue. In this queue, it would
-	// need a derived one, such as "review:" + d.MessageId.
 	return s.publisher.PublishDelayed(ctx, "order.review", 24*time.Hour, d.Publishing())
 }
 

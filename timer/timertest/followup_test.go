@@ -69,3 +69,40 @@ func TestFirstTimeOfAFollowUp(t *testing.T) {
 		})
 	}
 }
+
+func TestFirstTimeFailsLaterCopiesForOneQueue(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{})
+	require.NoError(t, err)
+	laddertest.Run(t, l, func(t *testing.T, b *laddertest.Broker) { //nolint:thelper // it is the test
+		timers := timertest.New(t, b, timer.Config{})
+		b.Consume(ladder.ConsumerConfig{Queue: "orders", Destinations: []string{"paid"}}, func(ctx context.Context, d *ladder.Delivery) error {
+			return b.Publisher().PublishBatch(ctx, []ladder.Message{
+				{Destination: "remind", Delay: time.Hour, Publishing: d.Publishing()},
+				{Destination: "remind", Delay: 2 * time.Hour, Publishing: d.Publishing()},
+				{Destination: "review", Delay: 3 * time.Hour, Publishing: d.Publishing()},
+			})
+		})
+		effects := map[string]int{}
+		consume := func(queue string, idOf func(*ladder.Delivery) string) {
+			b.Consume(ladder.ConsumerConfig{Queue: queue, Destinations: []string{"remind", "review"}}, func(ctx context.Context, d *ladder.Delivery) error {
+				first, err := timers.FirstTime(ctx, nil, d.Queue, idOf(d))
+				if first {
+					effects[d.Queue]++
+				}
+				return err
+			})
+		}
+		consume("by-id", func(d *ladder.Delivery) string { return d.MessageId })
+		consume("by-time", func(d *ladder.Delivery) string { return d.MessageId + d.FirstDue.String() })
+		require.NoError(t, b.Publisher().Publish(t.Context(), "paid", amqp.Publishing{MessageId: "17"}))
+		b.Drain()
+		assert.Equal(t, map[string]int{"by-id": 1, "by-time": 3}, effects)
+		assert.Empty(t, b.Failed("by-time"))
+		require.Len(t, b.Failed("by-id"), 2)
+		for _, d := range b.Failed("by-id") {
+			assert.Equal(t, 1, d.Attempt)
+			assert.Contains(t, d.Failure.Reason, "give each copy its own ID")
+		}
+	})
+}

@@ -7,7 +7,6 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
-	"github.com/stretchr/testify/require"
 )
 
 // passOn returns a copy that a handler of the queue has made of a message for "paid".
@@ -22,20 +21,16 @@ func TestStoredFormsOfAFollowUpStay(t *testing.T) {
 	t.Parallel()
 	copied := passOn(&amqp.Delivery{MessageId: "17"}, "orders")
 	assert.Equal(t, amqp.Table{"ladder.copies": "11366f2303757b7f:1:268ad70eb5bc4737"}, copied.Headers)
-	f, ok := FollowUpOf(copied, "orders", "review")
-	require.True(t, ok)
-	assert.Equal(t, "17~bbb463bde25352e9", f.ID())
-	assert.Equal(t, "17~2127ed2b9bf5f844", f.IDOfAllRounds())
+	want := Identity{ID: "17~bbb463bde25352e9", IDOfAllRounds: "17~2127ed2b9bf5f844", Round: 1}
+	assert.Equal(t, want, IdentityOf(copied, "orders", "review"))
 }
 
 func TestOnlyACopyWithItsQueueAndItsIDIsAFollowUp(t *testing.T) {
 	t.Parallel()
 	copied := passOn(&amqp.Delivery{MessageId: "17"}, "orders")
-	_, inAnotherQueue := FollowUpOf(copied, "invoices", "paid")
-	assert.False(t, inAnotherQueue)
+	assert.Equal(t, Identity{ID: "17", IDOfAllRounds: "17"}, IdentityOf(copied, "invoices", "paid"))
 	copied.MessageId = "review:17"
-	_, withAnotherID := FollowUpOf(copied, "orders", "paid")
-	assert.False(t, withAnotherID)
+	assert.Equal(t, Identity{ID: "review:17", IDOfAllRounds: "review:17"}, IdentityOf(copied, "orders", "paid"))
 }
 
 func TestHeaderKeepsTheLatestQueues(t *testing.T) {
@@ -45,22 +40,26 @@ func TestHeaderKeepsTheLatestQueues(t *testing.T) {
 		d = passOn(passOn(d, "orders"), "pod-"+strconv.Itoa(i))
 	}
 	assert.Less(t, len(d.Headers[Header].(string)), 1500)
-	f, _ := FollowUpOf(d, "orders", "paid")
-	assert.Equal(t, 1000, f.round)
+	assert.Equal(t, 1000, IdentityOf(d, "orders", "paid").Round)
 }
 
-func FuzzFollowUp(f *testing.F) {
+func FuzzHeader(f *testing.F) {
 	f.Add("", "17")
 	f.Add(digest("orders", "17")+":9223372036854775807:x y", "17")
 	f.Add(digest("orders", "17")+": ::", "17")
 	f.Add("x"+digest("orders", "17")+":1:a", "17")
+	f.Add(afterName("paid", "17")+":c:,,# "+siblingName("17")+":", "17")
 	f.Add("\xff", strings.Repeat("é", 127))
 	f.Fuzz(func(t *testing.T, header, id string) {
 		d := &amqp.Delivery{MessageId: id, Headers: amqp.Table{Header: header}}
-		before, _ := FollowUpOf(d, "orders", "paid")
-		after, ok := FollowUpOf(passOn(d, "orders"), "orders", "paid")
-		require.True(t, ok)
-		assert.Equal(t, before.round+1, after.round)
-		assert.LessOrEqual(t, len(after.ID()), 255)
+		before := IdentityOf(d, "orders", "paid")
+		NewReceiver("orders", []string{"paid"}).MarkFailed(d, "paid")
+		assert.False(t, IdentityOf(d, "orders", "paid").IsSibling, "a replay lets it through")
+		after := IdentityOf(passOn(d, "orders"), "orders", "paid")
+		if len(strings.Fields(header)) < maxWords {
+			assert.Equal(t, before.Round+1, after.Round)
+		}
+		assert.NotEqual(t, id, after.ID)
+		assert.LessOrEqual(t, len(after.ID), 255)
 	})
 }

@@ -1,0 +1,162 @@
+package copies
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/wire"
+)
+
+// headerCall leads a publisher from a copy to the Call that has made it. The context can't do that,
+// because a handler may publish with another one. The name is reserved, so a publisher does not send
+// the header.
+const headerCall = "ladder-call"
+
+// runningCalls maps the values of headerCall to their *Call.
+var runningCalls sync.Map
+
+// A Call remembers the copies that one call of a handler has published. The zero value is ready for
+// use, and its methods can be called from any goroutine.
+type Call struct {
+	mu     sync.Mutex // guards the other fields
+	name   string     // the key in runningCalls, or "" before the first copy
+	ended  bool
+	firsts map[route]*first
+	latest map[string][]*first // by MessageId, at most maxEarlier
+}
+
+// maxEarlier is how many earlier targets a copy names.
+const maxEarlier = 32
+
+// A route is what decides which queues get the copies with one MessageId.
+type route struct {
+	messageID, exchange, destination string
+	headers                          string // a digest, and only for an exchange
+}
+
+// A first is a call's first copy for a route.
+type first struct {
+	contents string // a digest
+	target   string
+	earlier  string // the targets before this one, separated by commas
+}
+
+// Attach records in the headers of a copy that the call has made it.
+func (c *Call) Attach(headers amqp.Table) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ended {
+		return
+	}
+	if c.name == "" {
+		c.name = rand.Text()
+		c.firsts = map[route]*first{}
+		c.latest = map[string][]*first{}
+		runningCalls.Store(c.name, c)
+	}
+	headers[headerCall] = c.name
+}
+
+// End must be called when the handler has returned.
+func (c *Call) End() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.ended = true
+	if c.name != "" {
+		runningCalls.Delete(c.name)
+	}
+}
+
+// CallOf returns the running call that has made a copy, or nil. Without its Header, a message is no
+// copy.
+func CallOf(headers amqp.Table) *Call {
+	name, isAttached := headers[headerCall].(string)
+	if !isAttached || headers[Header] == nil {
+		return nil
+	}
+	value, _ := runningCalls.Load(name)
+	call, _ := value.(*Call)
+	return call
+}
+
+// A Copy is a valid message, as a handler has passed it to a publisher.
+type Copy struct {
+	amqp.Publishing
+	Exchange    string // or ""
+	Destination string // or the routing key for Exchange
+	Delay       time.Duration
+	At          time.Time
+}
+
+// digests leaves out the Timestamp and the headers that are not sent, which make no copy different.
+func (c Copy) digests() (headers, contents string) {
+	sent := maps.Clone(c.Headers)
+	maps.DeleteFunc(sent, func(key string, _ any) bool { return wire.IsBrokerHeader(key) || wire.IsReserved(key) })
+	headers = digest(fmt.Sprint(sent))
+	body := sha256.Sum256(c.Body)
+	due := fmt.Sprint(c.Delay, c.At.UnixMilli())
+	return headers, digest(headers, string(body[:]), due, c.Exchange, c.Destination, c.Type, c.CorrelationId, c.ReplyTo, c.AppId, c.ContentType)
+}
+
+// Add compares a copy with the call's earlier ones, and records the result in the headers that will
+// be sent. Call remove if the publish fails, because the handler may then send a replacement.
+func (c *Call) Add(sent Copy, outgoing amqp.Table) (remove func()) {
+	headers, contents := sent.digests()
+	r := route{messageID: sent.MessageId, exchange: sent.Exchange, destination: sent.Destination}
+	if sent.Exchange != "" {
+		r.headers = headers
+	}
+	f, isNew := c.firstFor(r, contents)
+	w := wordsOf(outgoing)
+	switch {
+	case f.contents != contents:
+		w.with(siblingName(r.messageID), contents).storeIn(outgoing)
+	case f.earlier != "":
+		w.with(afterName(r.destination, r.messageID), contents+":"+f.earlier).storeIn(outgoing)
+	}
+	return func() {
+		if isNew {
+			c.remove(r, f)
+		}
+	}
+}
+
+// firstFor returns a route's first copy. If there is none, the given contents become the first.
+func (c *Call) firstFor(r route, contents string) (_ *first, isNew bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if f := c.firsts[r]; f != nil {
+		return f, false
+	}
+	latest := c.latest[r.messageID]
+	var earlier []string
+	for _, other := range latest {
+		earlier = append(earlier, other.target)
+	}
+	f := &first{
+		contents: contents,
+		target:   targetOf(r.exchange, r.destination),
+		earlier:  strings.Join(slices.Compact(earlier), ","),
+	}
+	c.firsts[r] = f
+	if len(latest) == maxEarlier {
+		latest = latest[1:]
+	}
+	c.latest[r.messageID] = append(latest, f)
+	return f, true
+}
+
+func (c *Call) remove(r route, f *first) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.firsts, r)
+	c.latest[r.messageID] = slices.DeleteFunc(c.latest[r.messageID], func(other *first) bool { return other == f })
+}
