@@ -65,10 +65,8 @@ func (p parameter) isTLSSetting() bool {
 
 // tlsName matches the names of most TLS settings, since no list of all clients' names is complete.
 // amqp091-go reads no such parameter, except those that isTLSSetting lists.
-var tlsName = regexp.MustCompile(`ssl|tls|cert|key|^ca`)
-
-// tlsNameRule describes tlsName to users.
-const tlsNameRule = "any name that has ssl, tls, cert or key, or begins with ca"
+// The word "key" counts only alone or in the usual compounds, so that routing_key does not.
+var tlsName = regexp.MustCompile(`ssl|tls|cert|^ca|^key\b|key.?(file|path|pass|pem|data)|(client|private).?key|(key|trust).?store`)
 
 // suggestsTLS reports whether p is likely to be a TLS setting of some client.
 func (p parameter) suggestsTLS() bool { return tlsName.MatchString(p.name) && !p.isOff() }
@@ -113,7 +111,7 @@ func checkPlainText(url string) error {
 	if mayBeInPassword || p.nameMayBeSecret() {
 		subject = "one of its parameters"
 	}
-	reason := "suggests TLS, as does " + tlsNameRule
+	reason := "suggests TLS"
 	if p.isTLSSwitch() || p.isTLSSetting() {
 		reason = "asks for TLS"
 	}

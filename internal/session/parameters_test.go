@@ -67,11 +67,18 @@ func TestCheckURLRefusesPlainTextWithANameThatSuggestsTLS(t *testing.T) {
 		"sslProtocol=TLSv1.3":          "sslprotocol",
 		"enableTLS=1":                  "enabletls",
 		"transport.keyPassword=secret": "transport.keypassword",
+		"key=shop.pem":                 "key",
+		"key_file=shop.pem":            "key_file",
+		"client_key=shop.pem":          "client_key",
+		"privateKey=shop.pem":          "privatekey",
+		"keyStore=shop.p12":            "keystore",
+		"truststore=roots.p12":         "truststore",
+		"trust-store-password=secret":  "trust-store-password",
 		"enable_ssl=false&cacert=a":    "cacert",
 		"cacert=ca.pem&verify=none":    "cacert",
 	} {
 		err := CheckURL("amqp"+rest+query, false)
-		if assert.ErrorContains(t, err, "its parameter "+name+" suggests TLS, as does any name that has ssl, tls, cert or key, or begins with ca", query) {
+		if assert.ErrorContains(t, err, "its parameter "+name+" suggests TLS: use amqps", query) {
 			assert.NotContains(t, err.Error(), "secret")
 		}
 		assert.NoError(t, CheckURL("amqps"+rest+query, false), query)
@@ -84,6 +91,7 @@ func TestCheckURLAcceptsPlainTextThatAsksForNoTLS(t *testing.T) {
 		"amqp://host/?auth_mechanism=plain&heartbeat=5&connection_timeout=100&channel_max=10",
 		"amqp://host/?locale=en_US&frame_max=8192&application=cart",
 		"amqp://host/?enableTLS=FALSE&sslEnabled=0&cacert=none",
+		"amqp://host/?routing_key=orders&routingKey=a&routing.key=b&binding-key=c&key_prefix=d&keyspace=e",
 		"amqp://host/?cacert=",
 		"amqp://host/?cacert=ca.pem&ssl=false",
 		"amqp://cart:key@tls.example/certs?name=ssl",
@@ -92,18 +100,16 @@ func TestCheckURLAcceptsPlainTextThatAsksForNoTLS(t *testing.T) {
 	}
 }
 
-// The rule can't tell these parameters from those for TLS. Nothing reads them, so they can go.
+// The rule can't tell this parameter from those for TLS. Nothing reads it, so it can go.
 func TestCheckURLRefusesHarmlessNamesThatSuggestTLS(t *testing.T) {
 	t.Parallel()
-	for _, query := range []string{"routing_key=orders", "cache=true"} {
-		assert.ErrorContains(t, CheckURL("amqp://host/?"+query, false), "or remove the parameter", query)
-	}
+	assert.ErrorContains(t, CheckURL("amqp://host/?cache=true", false), "or remove the parameter")
 }
 
 // Without a plain equals sign, the value is part of the name.
 func TestCheckURLNamesNoParameterThatMayIncludeItsValue(t *testing.T) {
 	t.Parallel()
-	for _, query := range []string{"key:secret", "key%3Dsecret", "ssl_password%3Dsecret", "password=a;secretkey", "password=a&secretkey"} {
+	for _, query := range []string{"key:secret", "key%3Dsecret", "ssl_password%3Dsecret", "password=a;secretcert", "password=a&secretcert"} {
 		err := CheckURL("amqp://host/?"+query, false)
 		if assert.ErrorContains(t, err, "one of its parameters", query) {
 			assert.NotContains(t, err.Error(), "secret")
@@ -114,7 +120,7 @@ func TestCheckURLNamesNoParameterThatMayIncludeItsValue(t *testing.T) {
 // The password could be a@b/?ssl_secret=c.
 func TestCheckURLNamesNoParameterThatMayBePartOfThePassword(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"ssl_secret", "secretkey"} {
+	for _, name := range []string{"ssl_secret", "secretcert"} {
 		err := CheckURL("amqp://shop:a@b/?"+name+"=c@host", false)
 		require.ErrorContains(t, err, "use amqps")
 		assert.NotContains(t, err.Error(), "secret")
