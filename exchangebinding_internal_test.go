@@ -59,6 +59,39 @@ func TestInvalidBindings(t *testing.T) {
 	assert.ErrorContains(t, err, "Bindings")
 }
 
+func TestArgumentThatAHeadersExchangeIgnoresIsRefused(t *testing.T) {
+	t.Parallel()
+	l, err := New(Config{})
+	require.NoError(t, err)
+	tenant := map[string]any{"x-tenant": "acme", "paid": true}
+	matching := func(mode string) map[string]any { return map[string]any{"x-match": mode, "x-tenant": "acme"} }
+	for name, c := range map[string]struct {
+		bindings  []ExchangeBinding
+		isRefused bool
+	}{
+		"headers":                   {[]ExchangeBinding{{Kind: "headers", Key: "any", Arguments: tenant}}, true},
+		"kind of another binding":   {[]ExchangeBinding{{Key: "any", Arguments: tenant}, {Kind: "headers"}}, true},
+		"no kind and no key":        {[]ExchangeBinding{{Arguments: tenant}}, true},
+		"no kind, but x-match":      {[]ExchangeBinding{{Key: "any", Arguments: matching("any")}}, true},
+		"all-with-x":                {[]ExchangeBinding{{Kind: "headers", Arguments: matching("all-with-x")}}, false},
+		"any-with-x":                {[]ExchangeBinding{{Arguments: matching("any-with-x")}}, false},
+		"another kind":              {[]ExchangeBinding{{Kind: "fanout", Arguments: tenant}}, false},
+		"a plugin's routing by key": {[]ExchangeBinding{{Key: "10", Arguments: tenant}}, false},
+		"a capital X":               {[]ExchangeBinding{{Kind: "headers", Arguments: map[string]any{"x-match": "all", "X-Tenant": "acme"}}}, false},
+	} {
+		for i := range c.bindings {
+			c.bindings[i].Exchange = "shop"
+		}
+		_, err := NewConsumer(l, bindingConfig(c.bindings...))
+		if !c.isRefused {
+			assert.NoError(t, err, name)
+			continue
+		}
+		require.ErrorIs(t, err, ErrInvalidConfig, name)
+		assert.Regexp(t, `"x-tenant".+"all-with-x".+#remove-a-binding`, err, name)
+	}
+}
+
 func TestNoBindingToTheParkingExchangeOfAnotherFormat(t *testing.T) {
 	t.Parallel()
 	l := NServiceBusV2()
