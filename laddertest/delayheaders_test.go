@@ -55,6 +55,8 @@ func TestHeadersDelayAMessage(t *testing.T) {
 		"delivery time as a time": {headers: amqp.Table{native: inAnHour}, want: time.Hour},
 		"delivery time as text":   {headers: amqp.Table{native: strconv.FormatInt(inAnHour.UnixMilli(), 10)}, want: time.Hour},
 		"delivery time is over":   {headers: amqp.Table{native: virtualStart.Add(-time.Hour).UnixMilli()}},
+		"delivery time is zero":   {headers: amqp.Table{native: 0}},
+		"delivery time is empty":  {headers: amqp.Table{native: ""}},
 		"after the call's delay":  {headers: amqp.Table{native: inAnHour}, delay: time.Minute, want: time.Hour},
 		"after the call's time":   {headers: amqp.Table{native: inAnHour}, at: virtualStart.Add(time.Minute), want: time.Hour},
 		"before the call's delay": {headers: amqp.Table{native: inAnHour}, delay: 2 * time.Hour, want: 2 * time.Hour},
@@ -85,6 +87,43 @@ func TestErrorNamesTheHeaderWithTooLongADelay(t *testing.T) {
 			require.ErrorIs(t, err, ladder.ErrDelayTooLong)
 			assert.ErrorContains(t, err, "from the header "+name)
 		}
+	})
+}
+
+func TestDeliveryTimeInAnotherFormIsRefused(t *testing.T) {
+	t.Parallel()
+	const native = "x-opt-delivery-time"
+	inAnHour := virtualStart.Add(time.Hour)
+	run(t, func(t *testing.T, b *laddertest.Broker) {
+		t.Helper()
+		arrivals := arrivalsAt(t, b, "next")
+		config := ladder.ConsumerConfig{Queue: "work", Retry: ladder.FixedSteps{time.Second}}
+		b.Consume(config, func(ctx context.Context, d *ladder.Delivery) error {
+			if d.Attempt == 1 {
+				return errDown
+			}
+			assert.NoError(t, b.Publisher().Publish(ctx, "next", amqp.Publishing{Headers: d.Headers, Body: d.Body}))
+			return b.Publisher().Publish(ctx, "next", d.Publishing())
+		})
+		forms := map[string]any{
+			"seconds":         inAnHour.Unix(),
+			"seconds as text": strconv.FormatInt(inAnHour.Unix(), 10),
+			"a delay":         int32(hourInMillis),
+			"a date":          inAnHour.Format(time.RFC3339),
+			"bytes":           []byte("soon"),
+		}
+		for form, value := range forms {
+			msg := amqp.Publishing{Headers: amqp.Table{native: value}, Body: []byte(form)}
+			for _, delay := range []time.Duration{0, time.Minute} {
+				err := b.Publisher().PublishDelayed(t.Context(), "next", delay, msg)
+				require.ErrorIs(t, err, ladder.ErrInvalidMessage, form)
+				assert.Regexp(t, "header x-opt-delivery-time .+ milliseconds since 1970", err)
+			}
+			b.Enqueue("work", msg)
+		}
+		b.Drain()
+		assert.Len(t, arrivals, len(forms), "a received message is retried and forwarded")
+		assert.Empty(t, b.Failed("work"))
 	})
 }
 

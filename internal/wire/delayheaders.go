@@ -8,6 +8,8 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/rabbitladder/ladder/internal/confirm"
 )
 
 // This file reads the headers with which programs ask for a delay without this library.
@@ -39,16 +41,29 @@ func DeliveryTime(headers amqp.Table) time.Time {
 	return at
 }
 
-// RequestedTime returns the time that a publisher's value of HeaderDeliveryTime asks for, or the
-// zero time. Unlike RabbitMQ, it accepts any kind of number, and a number as text.
-func RequestedTime(value any) time.Time {
+// minDeliveryTime is the lowest plausible value of HeaderDeliveryTime, which is a day in 1973. A time
+// in seconds is lower, and so is a delay of up to three years.
+const minDeliveryTime = 1e11 * time.Millisecond
+
+// RequestedTime returns the time that a publisher's value of HeaderDeliveryTime asks for. Unlike
+// RabbitMQ, it accepts any kind of number, and a number as text. An empty value, zero or a negative
+// number asks for no time. The error, which wraps confirm.ErrInvalidMessage, is for a time in
+// another form, with which the message would be early.
+func RequestedTime(value any) (time.Time, error) {
+	if value == nil || value == "" {
+		return time.Time{}, nil
+	}
 	if at, ok := value.(time.Time); ok {
-		return at
+		return at, nil
 	}
-	if sinceEpoch := millis(value); sinceEpoch > 0 {
-		return time.Unix(0, 0).Add(sinceEpoch)
+	if sinceEpoch := millis(value); sinceEpoch >= minDeliveryTime {
+		return time.Unix(0, 0).Add(sinceEpoch), nil
 	}
-	return time.Time{}
+	text := fmt.Sprint(value)
+	if number, err := strconv.ParseFloat(text, 64); err == nil && number <= 0 {
+		return time.Time{}, nil
+	}
+	return time.Time{}, fmt.Errorf("%w: header %s %.40q: must be a time in milliseconds since 1970", confirm.ErrInvalidMessage, HeaderDeliveryTime, text)
 }
 
 // RequestedDelay returns the delay that a publisher's value of HeaderPluginDelay asks for, or 0.

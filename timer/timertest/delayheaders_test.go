@@ -30,6 +30,7 @@ func TestTimerThatWouldIgnoreADelayInAHeaderIsRefused(t *testing.T) {
 		inAnHour := time.Now().Add(time.Hour)
 		plugin := map[string]string{"x-delay": "3600000"}
 		native := map[string]string{"x-opt-delivery-time": strconv.FormatInt(inAnHour.UnixMilli(), 10)}
+		seconds := map[string]string{"x-opt-delivery-time": strconv.FormatInt(inAnHour.Unix(), 10)}
 		for name, c := range map[string]struct {
 			timer   timer.Timer
 			refusal string
@@ -39,6 +40,7 @@ func TestTimerThatWouldIgnoreADelayInAHeaderIsRefused(t *testing.T) {
 			"a negated header":      {timer.Timer{Headers: map[string]string{"x-delay": "-3600000"}}, ""},
 			"a received header":     {timer.Timer{Headers: map[string]string{"x-delay": "5", "ladder-received-delay": "5"}}, ""},
 			"no time":               {timer.Timer{Headers: native}, "header x-opt-delivery-time"},
+			"a time in seconds":     {timer.Timer{Headers: seconds}, "milliseconds since 1970"},
 			"too short a delay":     {timer.Timer{Headers: native, Delay: time.Minute}, "header x-opt-delivery-time"},
 			"too early a time":      {timer.Timer{Headers: native, At: inAnHour.Add(-time.Second)}, "header x-opt-delivery-time"},
 			"the header's delay":    {timer.Timer{Headers: native, Delay: time.Hour}, ""},

@@ -15,6 +15,7 @@ import (
 	"github.com/rabbitladder/ladder/internal/text/commandline"
 	"github.com/rabbitladder/ladder/internal/text/content"
 	"github.com/rabbitladder/ladder/internal/text/timerroute"
+	"github.com/rabbitladder/ladder/internal/wire"
 )
 
 // Example is a valid line.
@@ -146,6 +147,8 @@ func parseTimer(line []byte, now time.Time) (t Timer, err error) {
 	earliest := now
 	if t.IsExported() {
 		earliest = time.Unix(0, 0).In(now.Location()) // after the zero time, which would mean none
+		// A relay would not send this header, and its value could get the timer refused.
+		delete(t.Headers, wire.HeaderDeliveryTime)
 	}
 	timeHasPassed := at != "" && t.At.Before(earliest)
 	if t.Delay < 0 || timeHasPassed {

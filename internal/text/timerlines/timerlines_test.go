@@ -49,6 +49,18 @@ func TestALargeTimerIsRead(t *testing.T) {
 	assert.Less(t, len(err.Error()), 500, "the error does not repeat the line")
 }
 
+// A stored timer can have a value that a new one is refused for.
+func TestOnlyAnExportedTimerLosesItsDeliveryTime(t *testing.T) {
+	t.Parallel()
+	const fields = `"key": "k", "at": "2100-01-01T00:00:00Z", "headers": {"x-opt-delivery-time": "1800000000", "a": "b"}`
+	exported, err := readOne(`{"message_id": "0190f3a2-7b1c-7d3e-8f40-123456789abc", ` + fields + `}`)
+	require.NoError(t, err)
+	assert.Equal(t, map[string]string{"a": "b"}, exported.Headers)
+	typed, err := readOne(`{` + fields + `}`)
+	require.NoError(t, err)
+	assert.Contains(t, typed.Headers, "x-opt-delivery-time")
+}
+
 func readOne(line string) (one Timer, err error) {
 	err = Read([]byte(line), "d", time.Now(), false, func(t Timer) error {
 		one = t
