@@ -45,25 +45,14 @@ func TestDataOfShortLivedQueuesSharedWithTheLastRelease(t *testing.T) {
 	r.retire(restartedOld)
 	r.finish(lastNew)
 
-	// The two versions can give undelayed messages different routes, which both lead to a
-	// short-lived queue that the last release has bound.
 	assert.Empty(t, r.doubled(permanentQueue, r.replicas...))
-	assert.Empty(t, slices.DeleteFunc(r.doubled(sharedQueue, r.replicas...), isUndelayed))
+	assert.Empty(t, r.doubled(sharedQueue, r.replicas...))
 	for _, role := range subscribers {
-		assert.Empty(t, slices.DeleteFunc(r.doubled(role, firstOld), isUndelayed), role)
-		assert.Empty(t, slices.DeleteFunc(r.doubled(role, restartedOld), isUndelayed), role)
-		// A queue of the last release refuses undelayed messages while it is being deleted. The
-		// publisher then repeats those few for all subscribers.
-		const few = 10
-		for _, upgraded := range []replica{firstNew, lastNew} {
-			doubled := r.doubled(role, upgraded)
-			assert.LessOrEqual(t, len(doubled), few, role)
-			assert.Empty(t, slices.DeleteFunc(doubled, isUndelayed), role)
+		for _, subscriber := range r.replicas {
+			assert.Empty(t, r.doubled(role, subscriber), role)
 		}
 	}
 }
-
-func isUndelayed(id string) bool { return strings.Contains(id, "/0s/") }
 
 // A rollout deploys versions of testdata/replica under steady traffic.
 type rollout struct {
