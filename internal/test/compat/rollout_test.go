@@ -98,8 +98,7 @@ func newRollout(t *testing.T, program string) *rollout {
 // deploy starts a replica beside the others, and lets it run for a moment.
 func (r *rollout) deploy(program string) replica {
 	r.t.Helper()
-	running := r.site.start(r.t, program)
-	require.Eventually(r.t, func() bool { return slices.Contains(running.lines(), "ready") }, 2*testwait.Limit, 20*time.Millisecond)
+	running := r.site.startReady(r.t, program)
 	started := replica{service: running, ready: time.Now()}
 	r.replicas = append(r.replicas, started)
 	r.awaitFlow()
