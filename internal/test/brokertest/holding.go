@@ -49,6 +49,14 @@ func UseHolding(tb testing.TB, url string) {
 	withSite(tb, url, func(s *holdingSite) { s.on = true })
 }
 
+// StartStandIn is like [UseHolding], but starts a ladder's stand-in at once, if the broker needs
+// one. A program in another process can then hold messages.
+func StartStandIn(tb testing.TB, l *ladder.Ladder, url string) {
+	tb.Helper()
+	UseHolding(tb, url)
+	brokerHolds("", vhostOf(tb, url), l.String())
+}
+
 // UseLevels makes new steered connections to the virtual host of a URL use the levels, on any
 // broker.
 func UseLevels(tb testing.TB, url string) {

@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -11,9 +12,45 @@ import (
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/inside"
 	"github.com/rabbitladder/ladder/internal/test/brokertest"
+	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testserver"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
+
+// withHolding is the first release whose publishers hold messages by default.
+const withHolding = "80aeb885"
+
+func TestDataOfHeldMessagesSurvivesUpgrade(t *testing.T) {
+	t.Parallel()
+	program := treeOf(t, withHolding).program(t, "holding")
+	s := site{url: brokertest.VHost(t)}
+	l := fixture.MustLadder(t, ladder.Config{Levels: 2, MaxHoldingDelay: ladder.DefaultMaxHoldingDelay})
+	brokertest.StartStandIn(t, l, s.url)
+	s.succeed(t, program)
+
+	received := make(chan *ladder.Delivery, 1)
+	config := ladder.ConsumerConfig{Connection: fixture.Patient(s.url), Queue: "mailer", Destinations: []string{"welcome"}}
+	fixture.Start(t, l, config, func(_ context.Context, d *ladder.Delivery) error {
+		due, err := time.Parse(time.RFC3339Nano, string(d.Body))
+		assert.NoError(t, err)
+		const rounding = time.Millisecond
+		assert.LessOrEqual(t, time.Until(due), rounding, brokertest.LostOrEarly+"the held message is early")
+		received <- d
+		return nil
+	})
+	// This publisher can hold messages only if it accepts the release's objects as they are.
+	fixture.HoldingPublisher(t, l, ladder.PublisherConfig{Connection: brokertest.Steered(fixture.Patient(s.url))})
+
+	d := fixture.Receive(t, received)
+	assert.Equal(t, "welcome", d.Destination)
+	assert.Equal(t, 1, d.Attempt)
+
+	// A handler doesn't see which queues a message has passed, so a second queue gets it too.
+	fixture.WaitForCount(t, s.url, "witness", 1)
+	raw, _, err := fixture.OpenChannel(t, s.url).Get("witness", true)
+	require.NoError(t, err)
+	assert.Equal(t, l.HoldingQueue("welcome"), raw.Headers["x-first-death-queue"])
+}
 
 func TestDataInHoldingQueuesReachesTheLastRelease(t *testing.T) {
 	t.Parallel()
