@@ -24,6 +24,12 @@ func (s *Shared[T]) Join(open func() T) T {
 	return s.value
 }
 
+func (s *Shared[T]) hasOneUser() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.users == 1
+}
+
 // Leave removes a user, and closes the value if that user was the last.
 func (s *Shared[T]) Leave(ctx context.Context) error {
 	s.mu.Lock()

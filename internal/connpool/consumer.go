@@ -21,22 +21,27 @@ const (
 	// faultTTL is how long a consumer remembers a fault that broke its connection.
 	faultTTL      = 24 * time.Hour
 	rejoinTimeout = 30 * time.Second
+	// borrowTimeout is how long Borrow waits for a connection. It exceeds the five seconds for which
+	// RabbitMQ waits for the leader of a deleted quorum queue, so a consumer that gets no connection
+	// has usually outwaited the deletion.
+	borrowTimeout = 10 * time.Second
 )
 
 // A Consumer chooses the connection for one consumer. All consumers normally share a connection. A
-// consumer that may have broken the shared connection uses its own connection for a while. The
-// methods must not be called concurrently.
+// consumer that may have broken the shared connection, or is about to, uses its own connection for
+// a while. The methods must not be called concurrently.
 type Consumer struct {
 	open           func() *session.Reconnector
 	minRejoinDelay time.Duration
 
 	pool        *Shared[*session.Reconnector]
 	shared, own *session.Reconnector // only one is set, except during a rejoin
+	borrowed    bool                 // own was opened by Borrow
 
 	lastFault   time.Time
 	rejoinDelay time.Duration
 
-	closing sync.WaitGroup  // own connections that CompleteRejoin has yet to close
+	closing sync.WaitGroup  // own connections that closeWhenUnused has yet to close
 	ctx     context.Context // cancelled by Leave
 	cancel  context.CancelFunc
 }
@@ -82,6 +87,39 @@ func (c *Consumer) MoveToOwnConnection(ctx context.Context, err error) bool {
 	return true
 }
 
+// Borrow moves the consumer to its own connection as a precaution, until the shortest rejoin delay
+// has passed or GiveBack is called. It reports whether the consumer has moved. The consumer stays
+// if it shares its connection with nobody, or if the broker grants no further connection.
+func (c *Consumer) Borrow(ctx context.Context) bool {
+	if ctx.Err() != nil || c.own != nil || c.pool.hasOneUser() {
+		return false
+	}
+	own := c.open()
+	limited, cancel := context.WithTimeout(ctx, borrowTimeout)
+	defer cancel()
+	if _, err := own.Current(limited); err != nil {
+		c.closeWhenUnused(ctx, own)
+		return false
+	}
+	_ = c.pool.Leave(ctx)
+	c.shared = nil
+	c.own = own
+	c.borrowed = true
+	c.rejoinDelay = c.minRejoinDelay
+	return true
+}
+
+// GiveBack returns from a borrowed connection to the shared one. It reports whether the consumer
+// had borrowed a connection.
+func (c *Consumer) GiveBack(ctx context.Context) bool {
+	if !c.borrowed {
+		return false
+	}
+	c.shared = c.pool.Join(c.open)
+	c.CompleteRejoin(ctx)
+	return true
+}
+
 // BeginRejoin waits for the rejoin delay, and returns a session of the shared connection. The
 // caller must then call CompleteRejoin or PostponeRejoin. BeginRejoin returns nil when ctx ends.
 func (c *Consumer) BeginRejoin(ctx context.Context) *session.Session {
@@ -109,8 +147,12 @@ func (c *Consumer) PostponeRejoin(ctx context.Context) {
 // CompleteRejoin switches to the shared connection. The consumer's own connection is closed in the
 // background, when its subscriptions have ended.
 func (c *Consumer) CompleteRejoin(ctx context.Context) {
-	own := c.own
+	c.closeWhenUnused(ctx, c.own)
 	c.own = nil
+	c.borrowed = false
+}
+
+func (c *Consumer) closeWhenUnused(ctx context.Context, own *session.Reconnector) {
 	c.closing.Go(func() {
 		on, err := own.TryCurrent()
 		for err == nil && on.InUse() {

@@ -9,8 +9,27 @@ import (
 	"github.com/rabbitladder/ladder/internal/session"
 )
 
-// Consumers share one connection, but a consumer that may have broken it moves to a connection of
-// its own for a while. This file makes such a consumer rejoin the shared connection.
+// Consumers share one connection, but a consumer that may break it moves to a connection of its own
+// for a while. This file makes such a consumer leave and rejoin the shared connection.
+
+// changeConnection moves the consumer if its last start or epoch has failed with an error that
+// calls for it. ep is nil if the start has failed. The result says whether the queue may be in the
+// middle of its deletion, so that the next start needs a borrowed connection.
+//
+// RabbitMQ deletes a quorum queue in two steps: it stops the members, which cancels the consumers,
+// and then removes the queue's record. A subscription in between closes the whole connection with
+// 541. A cancelled consumer therefore borrows a connection, and another if that one breaks. Every
+// failure gives the connection back, so that a consumer keeps none while its queue is missing.
+func (c *Subscriber) changeConnection(ctx context.Context, conn *connpool.Consumer, ep *epoch, err error) (mustBorrow bool) {
+	cancelled := errors.Is(err, errConsumerCancelled) && !ep.traits.seemsClassic
+	if conn.GiveBack(ctx) {
+		return cancelled || session.BreaksSession(err)
+	}
+	if conn.MoveToOwnConnection(ctx, err) {
+		c.config.Logger.Warn("ladder: consumer leaves the shared connection and opens its own", "queue", c.config.Queue)
+	}
+	return cancelled
+}
 
 // errRejoinDue means that it is time to rejoin. The old subscription is still open.
 var errRejoinDue = errors.New("it is time to come back to the shared connection")

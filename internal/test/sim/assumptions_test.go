@@ -63,6 +63,7 @@ var assumptions = []struct{ behaviour, test string }{
 	{"a quorum queue counts a closed channel, and before 4.3 a nack", "TestBrokerRequeuesToTheFrontAndCountsDeliveries"},
 	{"from 4.3 on, even a nack deletes a dead letter that is past the limit", "TestBrokerDeletesADeadLetterPastTheLimitAtANack"},
 	{"the broker takes messages back by a cancel, or by closing their channel", "TestFaultConsumerTimeoutOfTheBroker"},
+	{"a subscription to a quorum queue that is being deleted closes the connection", "TestFaultSlowDeletionInterruptsNoNeighbour"},
 	{"a lost connection requeues its messages", "TestConsumerLosesItsConnection"},
 	{"channel.flow is answered after earlier acknowledgements", "TestConsumerStopsAfterItsAcknowledgements"},
 }

@@ -119,6 +119,7 @@ type queue struct {
 	confirming period
 	silent     bool   // it answers no subscription
 	nodeDown   period // of a classic queue
+	dying      bool   // it is being deleted, and a subscription closes the connection
 }
 
 type message struct {

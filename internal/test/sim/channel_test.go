@@ -342,6 +342,10 @@ func (ch *channel) consume(d *protocol.Decoder) {
 		ch.hanging = true
 		return
 	}
+	if q.dying && arguments["x-stream-offset"] == nil {
+		ch.connection.fail(ch.current)
+		return
+	}
 	if arguments["x-stream-offset"] != nil {
 		ch.refusef(amqp.PreconditionFailed,
 			"PRECONDITION_FAILED - invalid arg 'x-stream-offset' for queue '%s' in vhost '/' of queue type rabbit_%s_queue", name, q.kind)

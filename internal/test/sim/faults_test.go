@@ -23,6 +23,19 @@ func (ch *channel) takeBack() {
 	ch.takenBack = true
 }
 
+// deleteSlowly cancels the consumers of a quorum queue at once, and removes the queue after a time.
+func (b *broker) deleteSlowly(name string, length time.Duration) {
+	q := b.queues[name]
+	q.dying = true
+	for _, ch := range slices.Clone(q.consumers) {
+		ch.takeBack()
+	}
+	b.after(length, func() {
+		b.unbindQueue(name)
+		delete(b.queues, name)
+	})
+}
+
 // fail closes the connection with an internal error.
 func (c *connection) fail(during protocol.Method) {
 	if c.failed {
