@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -71,4 +72,60 @@ func TestKeysOfASplitterAreNoOriginalKeys(t *testing.T) {
 	assert.NotEmpty(t, reason("events"))
 	assert.Empty(t, reason(entry.Of("other.3x1s", "shop").Splitter()))
 	assert.Empty(t, reason(entry.Of("other.3x1s", "shop").Presence()))
+}
+
+// The queues "audit" and "billing" get one destination, and dead-letter to the exchange "dead".
+func TestWhichDeadLettersReachAnotherQueuesDeadLetterQueue(t *testing.T) {
+	t.Parallel()
+	l, err := ladder.New(ladder.Config{Levels: 3})
+	require.NoError(t, err)
+	const separate = "billing:billing.dead audit:audit.dead"
+	for name, c := range map[string]struct {
+		destination, kind string
+		bindings          string            // of "dead", as key:queue
+		fixedKeys         map[string]string // by queue
+		reported          []string
+	}{
+		"named after a queue":         {"billing", "direct", separate, nil, []string{"queue audit"}},
+		"patterns":                    {"billing.due", "topic", "billing.#:billing.dead audit.#:audit.dead", nil, []string{"queue audit"}},
+		"beside an archive":           {"billing", "topic", separate + " #:archive", nil, []string{"queue audit"}},
+		"the other's fixed key":       {"paid", "direct", "paid:billing.dead audit:audit.dead", map[string]string{"billing": "paid"}, []string{"queue audit"}},
+		"bound to both":               {"paid", "direct", separate + " paid:billing.dead paid:audit.dead", nil, []string{"queue audit", "queue billing"}},
+		"a fixed key":                 {"billing", "direct", separate, map[string]string{"audit": "audit"}, nil},
+		"fanout":                      {"billing", "fanout", separate, nil, nil},
+		"one queue with both keys":    {"billing", "direct", "billing:all audit:all", nil, nil},
+		"one queue with one key":      {"billing", "direct", "billing:all", nil, nil},
+		"one queue and an archive":    {"billing", "topic", "billing:all #:archive", nil, nil},
+		"one queue for all keys":      {"billing", "topic", "#:all", nil, nil},
+		"a queue for the destination": {"paid", "direct", separate + " paid:paid.dead", nil, nil},
+		"a key that is not carried":   {"billing.due.in.may", "topic", "billing.#:billing.dead audit.#:audit.dead", nil, nil},
+	} {
+		s := snapshot.New()
+		exchange := snapshot.DeadLetterExchange{Name: "dead", Type: c.kind}
+		for binding := range strings.FieldsSeq(c.bindings) {
+			key, queue, _ := strings.Cut(binding, ":")
+			exchange.Bindings = append(exchange.Bindings, management.Binding{Destination: queue, DestinationType: "queue", Key: key})
+		}
+		s.DeadLetterRoutes.Exchanges = map[string]snapshot.DeadLetterExchange{"dead": exchange}
+		s.DeadLetterRoutes.Queues = map[string]snapshot.DeadLetteringQueue{}
+		for _, queue := range []string{"audit", "billing"} {
+			binding := management.Binding{Destination: queue, DestinationType: "queue", Key: "*.*.*." + c.destination}
+			s.Bindings[l.DeliveryExchange()] = append(s.Bindings[l.DeliveryExchange()], binding)
+			s.Queue[queue] = management.Queue{Name: queue, Arguments: map[string]any{"x-dead-letter-exchange": "dead"}}
+			if key, isFixed := c.fixedKeys[queue]; isFixed {
+				s.Queue[queue].Arguments["x-dead-letter-routing-key"] = key
+			} else {
+				s.DeadLetterRoutes.Queues[queue] = snapshot.DeadLetteringQueue{Exchange: "dead"}
+			}
+		}
+		d := &diagnosis{ladder: l, snapshot: s}
+		d.checkDeadLetterKeys()
+		var reported []string
+		for _, f := range d.findings {
+			if f.Code == DeadLetterMisrouted {
+				reported = append(reported, f.Object)
+			}
+		}
+		assert.ElementsMatch(t, c.reported, reported, name)
+	}
 }

@@ -172,6 +172,10 @@ const (
 	// DeadLetterKeyLost is a bound queue that has no dead-letter routing key, and whose
 	// dead-letter exchange can route neither the destination of its messages, nor the ladder's keys.
 	DeadLetterKeyLost Code = "dead-letter-key-lost"
+	// DeadLetterMisrouted is a bound queue that has no dead-letter routing key, and shares a
+	// destination and its dead-letter exchange with another queue. The exchange routes that
+	// destination to the other queue's dead-letter queue, although each queue has its own.
+	DeadLetterMisrouted Code = "dead-letter-misrouted"
 	// DeadLetterQueueMissing is a consumer's queue that dead-letters through the default exchange
 	// into a queue that does not exist.
 	DeadLetterQueueMissing Code = "dead-letter-queue-missing"

@@ -182,6 +182,68 @@ func TestBindingsThatCatchOrKeepKeys(t *testing.T) {
 
 var setsPolicy = regexp.MustCompile(`rabbitmqctl set_policy -p \S+ --priority (\d+) --apply-to queues (\S+) '(.+?)' '(.+)'`)
 
+// setPrintedPolicy sets the policy in a finding's remedy, and waits until the finding is gone.
+func (s *site) setPrintedPolicy(found ops.Finding) (definition map[string]any) {
+	s.Helper()
+	command := setsPolicy.FindStringSubmatch(found.Remedy)
+	require.NotNil(s, command, found.Remedy)
+	require.NoError(s, json.Unmarshal([]byte(command[4]), &definition))
+	priority, err := strconv.Atoi(command[1])
+	require.NoError(s, err)
+	s.putPolicy(command[2], command[3], priority, definition)
+	s.until("the finding is gone", func() bool {
+		return !slices.ContainsFunc(s.inspect().Findings, func(f ops.Finding) bool { return f.Code == found.Code })
+	})
+	return definition
+}
+
+func TestDeadLetterAmongThoseOfAnotherQueueIsReported(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"classic", "quorum"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, brokertest.For(t).Broker, ladder.Config{Levels: 3, Unit: 20 * time.Millisecond})
+			s.routeTo("rest", "fanout", "", "rest", nil)
+			s.do(func(ch *amqp.Channel) error {
+				return ch.ExchangeDeclare("dead", "topic", true, false, false, false, amqp.Table{"alternate-exchange": "rest"})
+			})
+			s.putPolicy("dead", "^(audit|billing)$", 3, map[string]any{"dead-letter-exchange": "dead"})
+			bindDead := func(queue, key string) {
+				s.durableQueue(queue, nil)
+				s.do(func(ch *amqp.Channel) error { return ch.QueueBind(queue, key, "dead", false, nil) })
+			}
+			for _, queue := range []string{"audit", "billing"} {
+				s.durableQueue(queue, amqp.Table{"x-queue-type": kind})
+				s.do(func(ch *amqp.Channel) error { return s.ladder.Bind(fixture.Unhurried(t), ch, queue, "billing") })
+				bindDead(queue+".dead", queue)
+			}
+			found := s.findsSaying(ops.DeadLetterMisrouted, "queue audit", "billing.dead")
+			assert.Equal(t, ops.Error, found.Severity)
+
+			p := fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: fixture.ConnectionTo(s.url)})
+			reaches := func(queues ...string) {
+				t.Helper()
+				require.NoError(t, p.Publish(testwait.Context(t), "billing", amqp.Publishing{}))
+				s.do(func(ch *amqp.Channel) error {
+					require.NoError(t, s.next(ch, "audit").Reject(false))
+					for _, queue := range queues {
+						require.NoError(t, s.next(ch, queue).Ack(false))
+					}
+					return nil
+				})
+				for _, queue := range []string{"rest", "audit.dead", "billing.dead"} {
+					assert.Empty(t, s.take(queue), queue)
+				}
+			}
+			reaches("billing.dead") // instead of the alternate exchange
+			bindDead("by-ladder-key", "*.*.*.billing")
+			reaches("billing.dead", "by-ladder-key")
+			s.setPrintedPolicy(found)
+			reaches("audit.dead")
+		})
+	}
+}
+
 func TestRetryWithoutItsKeyIsReported(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -202,17 +264,7 @@ func TestRetryWithoutItsKeyIsReported(t *testing.T) {
 
 			found := s.findsSaying(ops.DeadLetterKeyLost, "queue billing", c.says)
 			assert.Equal(t, ops.Error, found.Severity)
-			command := setsPolicy.FindStringSubmatch(found.Remedy)
-			require.NotNil(t, command, found.Remedy)
-			var definition map[string]any
-			require.NoError(t, json.Unmarshal([]byte(command[4]), &definition))
-			assert.Contains(t, definition, "max-length", "the queue keeps the rest of its policy")
-			priority, err := strconv.Atoi(command[1])
-			require.NoError(t, err)
-			s.putPolicy(command[2], command[3], priority, definition)
-			s.until("the finding is gone", func() bool {
-				return !slices.ContainsFunc(s.inspect().Findings, func(f ops.Finding) bool { return f.Code == ops.DeadLetterKeyLost })
-			})
+			assert.Contains(t, s.setPrintedPolicy(found), "max-length", "the queue keeps the rest of its policy")
 			s.kill()
 		})
 	}
