@@ -15,12 +15,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/wire"
 )
 
-// headerCall leads a publisher from a copy to the Call that has made it. The context can't do that,
-// because a handler may publish with another one. The name is reserved, so a publisher does not send
-// the header.
-const headerCall = "ladder-call"
-
-// runningCalls maps the values of headerCall to their *Call.
+// runningCalls leads a publisher from the name in a copy to its *Call. The context can't do that,
+// because a handler may publish with another one.
 var runningCalls sync.Map
 
 // A Call remembers the copies that one call of a handler has published. The zero value is ready for
@@ -62,7 +58,7 @@ func (c *Call) Attach(headers amqp.Table) {
 		c.latest = map[string][]*first{}
 		runningCalls.Store(c.name, c)
 	}
-	headers[headerCall] = c.name
+	wordsOf(headers).with(callName, c.name).storeIn(headers)
 }
 
 // End must be called when the handler has returned.
@@ -75,11 +71,10 @@ func (c *Call) End() {
 	}
 }
 
-// CallOf returns the running call that has made a copy, or nil. Without its Header, a message is no
-// copy.
+// CallOf returns the running call that has made a copy, or nil.
 func CallOf(headers amqp.Table) *Call {
-	name, isAttached := headers[headerCall].(string)
-	if !isAttached || headers[Header] == nil {
+	name, isAttached := wordsOf(headers).get(callName)
+	if !isAttached {
 		return nil
 	}
 	value, _ := runningCalls.Load(name)
@@ -100,6 +95,7 @@ type Copy struct {
 func (c Copy) digests() (headers, contents string) {
 	sent := maps.Clone(c.Headers)
 	maps.DeleteFunc(sent, func(key string, _ any) bool { return wire.IsBrokerHeader(key) || wire.IsReserved(key) })
+	wordsOf(sent).without(callName).storeIn(sent)
 	headers = digest(fmt.Sprint(sent))
 	body := sha256.Sum256(c.Body)
 	due := fmt.Sprint(c.Delay, c.At.UnixMilli())
@@ -115,13 +111,14 @@ func (c *Call) Add(sent Copy, outgoing amqp.Table) (remove func()) {
 		r.headers = headers
 	}
 	f, isNew := c.firstFor(r, contents)
-	w := wordsOf(outgoing)
+	w := wordsOf(outgoing).without(callName)
 	switch {
 	case f.contents != contents:
-		w.with(siblingName(r.messageID), contents).storeIn(outgoing)
+		w = w.with(siblingName(r.messageID), contents)
 	case f.earlier != "":
-		w.with(afterName(r.destination, r.messageID), contents+":"+f.earlier).storeIn(outgoing)
+		w = w.with(afterName(r.destination, r.messageID), contents+":"+f.earlier)
 	}
+	w.storeIn(outgoing)
 	return func() {
 		if isNew {
 			c.remove(r, f)

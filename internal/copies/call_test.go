@@ -12,10 +12,9 @@ import (
 func send(call *Call, exchange, destination, body string) *amqp.Delivery {
 	d := passOn(&amqp.Delivery{MessageId: "17"}, "orders")
 	d.Exchange = exchange
-	headers := amqp.Table{Header: d.Headers[Header]}
-	call.Attach(headers)
-	msg := amqp.Publishing{MessageId: "17", Headers: headers, Body: []byte(body)}
-	CallOf(headers).Add(Copy{Publishing: msg, Exchange: exchange, Destination: destination}, d.Headers)
+	call.Attach(d.Headers)
+	msg := amqp.Publishing{MessageId: "17", Headers: d.Headers, Body: []byte(body)}
+	CallOf(d.Headers).Add(Copy{Publishing: msg, Exchange: exchange, Destination: destination}, d.Headers)
 	return d
 }
 

@@ -22,17 +22,21 @@ import (
 // replays keep the header. It consists of words of the form "name:value", in which each capital is a
 // digest:
 //
-//	Q:round:D   The handlers of the queue Q have made this many copies, each from the one before.
-//	            The message first came to that queue with the destination D.
-//	sibling-M:C The message is a sibling with the contents C, in each queue.
-//	after-D:C:T The copy for the destination D has the contents C. It is a sibling in each queue that
-//	            also gets one of the targets T, to which the same call has sent copies before.
-//	failed-Q:   The sibling has been in the failed queue of Q, so an operator has sent it back.
+//   - "Q:round:D": The handlers of the queue Q have made this many copies, each from the one before.
+//     The message first came to that queue with the destination D.
+//   - "call:name": The copy comes from this running [Call]. A publisher removes the word.
+//   - "sibling-M:C": The message with the ID M is a sibling in each queue, and has the contents C.
+//   - "after-D:C:T": The copy for the destination D has the contents C. It is a sibling in each queue
+//     that also gets one of the targets T, to which the same call has sent copies before.
+//   - "failed-Q:": The sibling has been in the failed queue of Q, so an operator has sent it back.
 //
-// The digest in each name includes the MessageId, so a copy with another ID leaves all words behind.
+// Each digest in a name includes the MessageId, so those words don't apply to a copy with another ID.
 const Header = "ladder.copies"
 
-const afterPrefix = "after-"
+const (
+	callName    = "call"
+	afterPrefix = "after-"
+)
 
 func queueName(queue, messageID string) string { return digest(queue, messageID) }
 

@@ -71,7 +71,7 @@ func (w words) followUp(queue, messageID string) (round int, firstDestination st
 
 // Mark records in the headers of a copy that a handler of the queue has made it from d.
 func Mark(headers amqp.Table, d *amqp.Delivery, queue, destination string) {
-	w := wordsOf(d.Headers).without(afterPrefix) // such a word describes only the way to this queue
+	w := wordsOf(d.Headers).without(callName).without(afterPrefix) // they describe only the way to this queue
 	round, firstDestination, isFollowUp := w.followUp(queue, d.MessageId)
 	if !isFollowUp {
 		firstDestination = digest(destination)

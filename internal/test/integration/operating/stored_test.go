@@ -19,6 +19,8 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/integration/fixture"
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 	"github.com/rabbitladder/ladder/internal/version"
+	"github.com/rabbitladder/ladder/laddertest"
+	"github.com/rabbitladder/ladder/middleware"
 	"github.com/rabbitladder/ladder/ops"
 )
 
@@ -129,4 +131,37 @@ func TestMoveOfTheLargestHeadersToATallerLadder(t *testing.T) {
 	requireAll(s.operator.MoveParked(testwait.Context(t), to.operator, nil))
 	requireAll(to.operator.ReplayParked(testwait.Context(t), func(ops.Parked) string { return boundDestination }, nil))
 	assert.Len(t, s.take(boundQueue), stored)
+}
+
+func TestReplayLetsAHandlersLaterCopiesThrough(t *testing.T) {
+	t.Parallel()
+	s := newSmallSite(t)
+	rabbit := fixture.ConnectionTo(s.url)
+	publisher := fixture.NewPublisher(t, s.ladder, ladder.PublisherConfig{Connection: rabbit})
+	handled := make(chan *ladder.Delivery, 10)
+	once := middleware.Deduplicate(new(laddertest.Claimer), rabbit.Logger)
+	fixture.Start(t, s.ladder, ladder.ConsumerConfig{Connection: rabbit, Queue: "office", Destinations: []string{"invoice", "ship"}},
+		once(func(_ context.Context, d *ladder.Delivery) error {
+			handled <- d
+			return nil
+		}))
+	fixture.Start(t, s.ladder, ladder.ConsumerConfig{Connection: rabbit, Queue: "orders", Destinations: []string{"paid"}},
+		func(ctx context.Context, d *ladder.Delivery) error {
+			var batch []ladder.Message
+			for i, destination := range []string{"invoice", "invoice", "ship"} {
+				msg := d.Publishing()
+				msg.Body = []byte(strconv.Itoa(i))
+				batch = append(batch, ladder.Message{Destination: destination, Delay: 10 * time.Millisecond, Publishing: msg})
+			}
+			return publisher.PublishBatch(ctx, batch)
+		})
+	require.NoError(t, publisher.Publish(testwait.Context(t), "paid", amqp.Publishing{}))
+	require.Equal(t, "0", string(fixture.Receive(t, handled).Body))
+	s.waitForDepth("office.failed", 2)
+
+	result, err := s.operator.ReplayFailed(testwait.Context(t), "office", nil)
+	require.NoError(t, err)
+	require.Equal(t, 2, result.Done)
+	replayed := []string{string(fixture.Receive(t, handled).Body), string(fixture.Receive(t, handled).Body)}
+	assert.ElementsMatch(t, []string{"1", "2"}, replayed)
 }
