@@ -3,6 +3,7 @@ package sim_test
 import (
 	"cmp"
 	"strings"
+	"time"
 
 	"github.com/rabbitladder/ladder"
 	"github.com/rabbitladder/ladder/internal/wire"
@@ -17,7 +18,15 @@ const (
 	maxOrderedCrashes    = 17  // the same at a single active consumer
 	endlessCrashes       = 200 // in any scenario
 	firstSuspectCount    = 5   // a message with this count can lose its place
+	// replaceTime is enough for a consumer to replace a suspect by a copy, if the broker is punctual.
+	replaceTime = time.Second
 )
+
+// A crash is the end of a process by a killer.
+type crash struct {
+	killer *deliveryState
+	at     time.Time
+}
 
 // mayHaveSuspects reports whether messages can reach a count at which consumers set them aside.
 func (s *scenario) mayHaveSuspects() bool {
@@ -37,9 +46,19 @@ func (s *scenario) explainedCount() int {
 	return count
 }
 
+// hasOnlyKillers reports whether nothing but messages interrupts the consumers.
+func (s *scenario) hasOnlyKillers() bool {
+	return s.killers > 0 && len(s.events) == 0 && s.initialCount == 0 && s.brokerIsPunctual()
+}
+
 // hasOnlyOneKiller reports whether nothing but a single message interrupts the consumers.
-func (s *scenario) hasOnlyOneKiller() bool {
-	return s.killers == 1 && len(s.events) == 0 && s.initialCount == 0 && s.brokerIsPunctual()
+func (s *scenario) hasOnlyOneKiller() bool { return s.killers == 1 && s.hasOnlyKillers() }
+
+// killing notes that the handler of a delivery is about to end its process.
+func (c *checker) killing(process *client, number uint64) {
+	if !process.dead {
+		c.crashOf[process] = crash{killer: c.deliveries[number], at: time.Now()}
+	}
 }
 
 func (c *checker) died(process *client) {
@@ -86,8 +105,9 @@ func failedAsKiller(m message) bool {
 }
 
 // checkKiller checks a message that has reached the failed queue because of crashes.
-func (c *checker) checkKiller(name string) {
+func (c *checker) checkKiller(m message) {
 	s := c.scenario
+	name := m.body
 	// A stop that times out is like a kill. And under a low limit, the broker would have deleted a
 	// message after a few cuts.
 	looksLikeCrash := s.mayDie() || s.shutdownTimeout > 0 || s.deliveryLimit > 0
@@ -97,7 +117,39 @@ func (c *checker) checkKiller(name string) {
 		c.history.failf("%s has failed as the neighbour of a killer", name)
 	case !looksLikeCrash:
 		c.history.failf("%s has failed as a killer, although no process has died", name)
+	case s.hasOnlyKillers():
+		c.checkBystander(c.original(m))
 	}
+}
+
+// checkBystander checks the delivery of a good message that has failed among several killers.
+// docs/guarantees.md allows that only if the last crash has met the message before it could run.
+func (c *checker) checkBystander(failed *deliveryState) {
+	d := failed.previous
+	for d != nil && !d.wasInterruptedByCrash() {
+		d = d.previous
+	}
+	if d == nil {
+		c.history.failf("%v has failed as a killer, although no process has died with it", failed)
+		return
+	}
+	last := c.crashOf[d.consumer]
+	wasDying := last.at.Sub(d.sent) < replaceTime
+	wasRunning := last.killer.call.started.Sub(d.sent) < replaceTime
+	waitedForHandler := wasRunning && !last.killer.wasInterruptedSuspect
+	if !wasDying && !waitedForHandler {
+		c.history.failf("%v has failed for the crash that %v has caused", d, last.killer)
+	}
+}
+
+func (d *deliveryState) wasInterruptedByCrash() bool {
+	return d.consumer.dead && !d.requeuedAt.IsZero()
+}
+
+// isInterruptedSuspect reports whether a message must run alone. A requeue changes the result.
+func (m *queued) isInterruptedSuspect() bool {
+	wasInterrupted := m.deliveryCount > 0 || m.header.headers[wire.HeaderInterruptions] != nil
+	return wasInterrupted && m.header.headers[wire.HeaderSuspect] != nil
 }
 
 // mayBeReturnedAs reports whether a copy may stand for a requeue. A shutdown ignores the error of a

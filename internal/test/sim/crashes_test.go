@@ -37,10 +37,7 @@ func (s *scenario) addCrashes(seed int) {
 		s.confirmDelay = promptly
 		s.storeTime = 0
 	}
-	s.killers = pick(r, 0, 0, 1, 1, 1, 3)
-	for _, i := range r.Perm(len(s.messages))[:s.killers] {
-		s.messages[i].kills = true
-	}
+	s.addKillers(r, pick(r, 0, 0, 1, 1, 1, 3))
 	if s.killers == 0 || oneIn(r, 4) {
 		s.addSeries(r)
 	}
@@ -48,6 +45,37 @@ func (s *scenario) addCrashes(seed int) {
 	if oneIn(r, 4) && s.deliveryLimit == 0 {
 		s.initialCount = pick(r, 4, 9, 12)
 	}
+}
+
+func (s *scenario) addKillers(r *rand.Rand, count int) {
+	s.killers = count
+	for _, i := range r.Perm(len(s.messages))[:count] {
+		s.messages[i].kills = true
+	}
+}
+
+// newManyKillersScenario returns a scenario in which only killers interrupt the consumers. There are
+// so many of them that their suspects meet each other.
+func newManyKillersScenario(seed int) *scenario {
+	r := rand.New(rand.NewPCG(uint64(seed), 9))
+	s := &scenario{
+		version:      pick(r, oldVersion, newVersion),
+		confirmDelay: promptly,
+		ladderType:   ladder.Quorum,
+		queueType:    ladder.Quorum,
+		passive:      oneIn(r, 3),
+		replicas:     pick(r, 1, 2, 3, 3, 6),
+		concurrency:  pick(r, 3, 10, 10),
+		handlerTime:  pick(r, time.Second, 2*time.Second, 8*time.Second),
+		batchSize:    1,
+		publishGap:   pick(r, 0, time.Second),
+	}
+	for range messageCount {
+		s.addMessage(r)
+	}
+	s.addKillers(r, pick(r, 2, 6, 12, 12))
+	s.dyingTime = pick(r, 0, 0, time.Second, 5*time.Second)
+	return s
 }
 
 // addSeries interrupts the consumers more often than the default delivery limit allows.

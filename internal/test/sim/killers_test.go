@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -14,6 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rabbitladder/ladder"
+	"github.com/rabbitladder/ladder/internal/test/protocol"
+	"github.com/rabbitladder/ladder/internal/wire"
 	"github.com/rabbitladder/ladder/laddertest"
 	"github.com/rabbitladder/ladder/middleware"
 )
@@ -137,6 +140,40 @@ func TestKillerBehindAClaimFails(t *testing.T) {
 			})
 		}
 	}
+}
+
+// One more crash would fail the good message, and it arrives while a killer has the turn.
+func TestSuspectDoesNotFailForAnothersCrash(t *testing.T) {
+	t.Parallel()
+	withWorkSite(t, ladder.Config{}, func(s workSite) {
+		_, stop := s.run(untilInterrupted) // declares the queue
+		stop()
+		loop := &crashLoop{workSite: s, handled: map[string]int{}}
+		loop.publish("killer")
+		loop.publish("good")
+		s.broker.update(func() {
+			for i, m := range s.broker.queues[workQueue].ready {
+				m.header.addHeader(wire.HeaderSuspect, protocol.Encode(protocol.FieldBool, true))
+				m.redelivered = true
+				m.deliveryCount = i + 1
+			}
+		})
+		loop.start(replicaName(0))
+		time.Sleep(5 * time.Minute)
+		_, failed := loop.outcome()
+		assert.Equal(s.t, []string{"killer"}, failed)
+		s.broker.update(func() {
+			assert.Equal(s.t, map[string]int{"good": 1}, loop.handled)
+			var kept []any
+			for _, d := range s.checker.deliveries {
+				if count, ok := d.header.headers[wire.HeaderInterruptions]; ok {
+					kept = append(kept, count)
+				}
+			}
+			// The copy can return while the killer still has the turn, and is then copied again.
+			assert.Equal(s.t, []any{int64(1)}, slices.Compact(kept), "each copy keeps one interruption")
+		})
+	})
 }
 
 // A process that dies between a copy and the acknowledgement of its original doubles the message.

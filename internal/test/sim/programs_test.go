@@ -318,6 +318,7 @@ func (s *simulation) handler(consumer *client) ladder.Handler {
 		if m.kills && ctx.Err() == nil {
 			s.broker.update(func() {
 				if !s.checker.crashesNeverEnd() {
+					s.checker.killing(consumer, number)
 					s.kill(consumer)
 				}
 			})

@@ -7,6 +7,7 @@
 //	go test ./internal/test/sim -seeds 3000             # seeds 0 to 2999, and 375 long scenarios
 //	go test ./internal/test/sim -seeds 3000 -keys       # only those whose messages have keys
 //	go test ./internal/test/sim -seeds 3000 -limits     # only those whose keys have limits
+//	go test ./internal/test/sim -seeds 3000 -killers    # only those whose messages kill the process
 //	go test ./internal/test/sim -v -seed 17 -history    # one seed, with all its steps
 //
 // A seed does not decide the order of goroutines or the library's jitter, so it can take several
@@ -36,6 +37,7 @@ var (
 	onlySeed    = flag.Int("seed", -1, "run only the seed `n`")
 	onlyKeys    = flag.Bool("keys", false, "skip the seeds whose messages have no keys")
 	onlyLimits  = flag.Bool("limits", false, "skip the seeds whose keys have no limits")
+	onlyKillers = flag.Bool("killers", false, "skip the seeds in which no message kills the process")
 	fullHistory = flag.Bool("history", false, "log all steps of each run")
 )
 
@@ -56,6 +58,12 @@ func TestQuietTrafficWithLimits(t *testing.T) {
 	runSeeds(t, *seeds/10, newQuietLimitedScenario)
 }
 
+// Each of these scenarios starts dozens of processes, so they get a thirtieth of the seeds.
+func TestManyKillers(t *testing.T) {
+	t.Parallel()
+	runSeeds(t, *seeds/30, newManyKillersScenario)
+}
+
 // runSeeds runs the first count seeds, or those that the flags select.
 func runSeeds(t *testing.T, count int, draw func(seed int) *scenario) {
 	t.Helper()
@@ -68,6 +76,9 @@ func runSeeds(t *testing.T, count int, draw func(seed int) *scenario) {
 			continue
 		}
 		if *onlyLimits && !draw(seed).hasLimitedKey() {
+			continue
+		}
+		if *onlyKillers && draw(seed).killers == 0 {
 			continue
 		}
 		runSeed(t, seed, draw)
@@ -119,7 +130,7 @@ func report(t *testing.T, seed int, s *scenario, h *history) {
 
 func TestSeedDecidesTheScenario(t *testing.T) {
 	t.Parallel()
-	for _, draw := range []func(int) *scenario{newScenario, newSteadyScenario, newQuietLimitedScenario} {
+	for _, draw := range []func(int) *scenario{newScenario, newSteadyScenario, newQuietLimitedScenario, newManyKillersScenario} {
 		first := draw(1)
 		assert.Equal(t, first, draw(1))
 		assert.NotEqual(t, first, draw(2))
