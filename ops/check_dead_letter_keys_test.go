@@ -90,6 +90,7 @@ func TestWhichDeadLettersReachAnotherQueuesDeadLetterQueue(t *testing.T) {
 		"patterns":                    {"billing.due", "topic", "billing.#:billing.dead audit.#:audit.dead", nil, []string{"queue audit"}},
 		"beside an archive":           {"billing", "topic", separate + " #:archive", nil, []string{"queue audit"}},
 		"the other's fixed key":       {"paid", "direct", "paid:billing.dead audit:audit.dead", map[string]string{"billing": "paid"}, []string{"queue audit"}},
+		"the other's only key":        {"paid", "direct", "paid:billing.dead audit:audit.dead", nil, []string{"queue audit"}},
 		"bound to both":               {"paid", "direct", separate + " paid:billing.dead paid:audit.dead", nil, []string{"queue audit", "queue billing"}},
 		"a fixed key":                 {"billing", "direct", separate, map[string]string{"audit": "audit"}, nil},
 		"fanout":                      {"billing", "fanout", separate, nil, nil},
