@@ -66,7 +66,7 @@ func (p parameter) isTLSSetting() bool {
 // tlsName matches the names of most TLS settings, since no list of all clients' names is complete.
 // amqp091-go reads no such parameter, except those that isTLSSetting lists.
 // The word "key" counts only alone or in the usual compounds, so that routing_key does not.
-var tlsName = regexp.MustCompile(`ssl|tls|cert|^ca|^key\b|key.?(file|path|pass|pem|data)|(client|private).?key|(key|trust).?store`)
+var tlsName = regexp.MustCompile(`ssl|tls|cert|^ca|^key\b|key.?(file|path|pass|pwd|pem|data)|(client|priv|private|pem|rsa|^p).?key|(key|trust).?store`)
 
 // suggestsTLS reports whether p is likely to be a TLS setting of some client.
 func (p parameter) suggestsTLS() bool { return tlsName.MatchString(p.name) && !p.isOff() }
