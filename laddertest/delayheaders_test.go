@@ -106,11 +106,12 @@ func TestDeliveryTimeInAnotherFormIsRefused(t *testing.T) {
 			return b.Publisher().Publish(ctx, "next", d.Publishing())
 		})
 		forms := map[string]any{
-			"seconds":         inAnHour.Unix(),
-			"seconds as text": strconv.FormatInt(inAnHour.Unix(), 10),
-			"a delay":         int32(hourInMillis),
-			"a date":          inAnHour.Format(time.RFC3339),
-			"bytes":           []byte("soon"),
+			"seconds":          inAnHour.Unix(),
+			"seconds as text":  strconv.FormatInt(inAnHour.Unix(), 10),
+			"a delay":          int32(hourInMillis),
+			"a date":           inAnHour.Format(time.RFC3339),
+			"a date in digits": inAnHour.Format("200601021504"),
+			"bytes":            []byte("soon"),
 		}
 		for form, value := range forms {
 			msg := amqp.Publishing{Headers: amqp.Table{native: value}, Body: []byte(form)}

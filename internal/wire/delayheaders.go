@@ -41,9 +41,9 @@ func DeliveryTime(headers amqp.Table) time.Time {
 	return at
 }
 
-// minDeliveryTime is the lowest plausible value of HeaderDeliveryTime, which is a day in 1973. A time
-// in seconds is lower, and so is a delay of up to three years.
-const minDeliveryTime = 1e11 * time.Millisecond
+// minDeliveryTime is the lowest plausible value of HeaderDeliveryTime, which is a day in 1985. A time
+// in seconds is lower, and so are a delay and a date such as 202701101200.
+const minDeliveryTime = 5e11 * time.Millisecond
 
 // RequestedTime returns the time that a publisher's value of HeaderDeliveryTime asks for. Unlike
 // RabbitMQ, it accepts any kind of number, and a number as text. An empty value, zero or a negative
