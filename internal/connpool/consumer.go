@@ -105,7 +105,6 @@ func (c *Consumer) Borrow(ctx context.Context) bool {
 	c.shared = nil
 	c.own = own
 	c.borrowed = true
-	c.rejoinDelay = c.minRejoinDelay
 	return true
 }
 
@@ -123,7 +122,7 @@ func (c *Consumer) GiveBack(ctx context.Context) bool {
 // BeginRejoin waits for the rejoin delay, and returns a session of the shared connection. The
 // caller must then call CompleteRejoin or PostponeRejoin. BeginRejoin returns nil when ctx ends.
 func (c *Consumer) BeginRejoin(ctx context.Context) *session.Session {
-	for c.own != nil && await.Sleep(ctx, c.rejoinDelay+rand.N(c.rejoinDelay/2+1)) == nil {
+	for c.own != nil && await.Sleep(ctx, c.nextRejoinDelay()) == nil {
 		c.shared = c.pool.Join(c.open)
 		limited, cancel := context.WithTimeout(ctx, rejoinTimeout)
 		on, err := c.shared.Current(limited)
@@ -135,6 +134,16 @@ func (c *Consumer) BeginRejoin(ctx context.Context) *session.Session {
 	}
 	<-ctx.Done()
 	return nil
+}
+
+// nextRejoinDelay is random, so that consumers return one by one. A precaution is no fault, so a
+// borrowed connection neither uses nor resets the delay that faults have built up.
+func (c *Consumer) nextRejoinDelay() time.Duration {
+	delay := c.rejoinDelay
+	if c.borrowed {
+		delay = c.minRejoinDelay
+	}
+	return delay + rand.N(delay/2+1)
 }
 
 // PostponeRejoin leaves the shared connection, and doubles the rejoin delay.

@@ -18,8 +18,9 @@ import (
 //
 // RabbitMQ deletes a quorum queue in two steps: it stops the members, which cancels the consumers,
 // and then removes the queue's record. A subscription in between closes the whole connection with
-// 541. A cancelled consumer therefore borrows a connection, and another if that one breaks. Every
-// failure gives the connection back, so that a consumer keeps none while its queue is missing.
+// 541. A cancelled consumer therefore borrows a connection. It gives that connection back after any
+// failure, so that it keeps none while its queue is missing. If the failure has broken the
+// connection, the deletion may still be going on, and the next start borrows a new one.
 func (c *Subscriber) changeConnection(ctx context.Context, conn *connpool.Consumer, ep *epoch, err error) (mustBorrow bool) {
 	cancelled := errors.Is(err, errConsumerCancelled) && !ep.traits.seemsClassic
 	if conn.GiveBack(ctx) {

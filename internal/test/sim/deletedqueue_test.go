@@ -72,8 +72,8 @@ func TestDeletedQueueInterruptsNoNeighbour(t *testing.T) {
 				s.createDoomed()
 				time.Sleep(returnLimit)
 				require.NoError(t, doomed.Healthy())
-				require.True(t, shared == s.consuming(workQueue), "the neighbour has lost its connection")
-				require.True(t, shared == s.consuming(doomedQueue), "the consumer has not returned")
+				require.Same(t, shared, s.consuming(workQueue), "the neighbour has lost its connection")
+				require.Same(t, shared, s.consuming(doomedQueue), "the consumer has not returned")
 			}
 		})
 	}
@@ -108,7 +108,7 @@ func TestCancelledConsumerNeedsNoFurtherConnection(t *testing.T) {
 		s.createDoomed()
 		time.Sleep(10 * time.Second)
 		require.NoError(t, doomed.Healthy())
-		assert.True(t, shared == s.consuming(doomedQueue), "the shared connection was lost")
+		assert.Same(t, shared, s.consuming(doomedQueue), "the shared connection was lost")
 	})
 }
 
@@ -119,6 +119,6 @@ func TestCancelledConsumerWithoutNeighboursKeepsItsConnection(t *testing.T) {
 		before := s.consuming(doomedQueue)
 		s.cancelDoomed()
 		time.Sleep(returnLimit)
-		assert.True(s.t, before == s.consuming(doomedQueue), "the consumer has changed its connection")
+		assert.Same(s.t, before, s.consuming(doomedQueue), "the consumer has changed its connection")
 	})
 }
