@@ -1,6 +1,7 @@
 package ladder
 
 import (
+	"cmp"
 	"strings"
 	"testing"
 
@@ -73,6 +74,8 @@ func TestArgumentThatAHeadersExchangeIgnoresIsRefused(t *testing.T) {
 		"kind of another binding":   {[]ExchangeBinding{{Key: "any", Arguments: tenant}, {Kind: "headers"}}, true},
 		"no kind and no key":        {[]ExchangeBinding{{Arguments: tenant}}, true},
 		"no kind, but x-match":      {[]ExchangeBinding{{Key: "any", Arguments: matching("any")}}, true},
+		"RabbitMQ's own":            {[]ExchangeBinding{{Exchange: "amq.match", Key: "any", Arguments: tenant}}, true},
+		"RabbitMQ's fanout":         {[]ExchangeBinding{{Exchange: "amq.fanout", Arguments: tenant}}, false},
 		"all-with-x":                {[]ExchangeBinding{{Kind: "headers", Arguments: matching("all-with-x")}}, false},
 		"any-with-x":                {[]ExchangeBinding{{Arguments: matching("any-with-x")}}, false},
 		"another kind":              {[]ExchangeBinding{{Kind: "fanout", Arguments: tenant}}, false},
@@ -80,7 +83,7 @@ func TestArgumentThatAHeadersExchangeIgnoresIsRefused(t *testing.T) {
 		"a capital X":               {[]ExchangeBinding{{Kind: "headers", Arguments: map[string]any{"x-match": "all", "X-Tenant": "acme"}}}, false},
 	} {
 		for i := range c.bindings {
-			c.bindings[i].Exchange = "shop"
+			c.bindings[i].Exchange = cmp.Or(c.bindings[i].Exchange, "shop")
 		}
 		_, err := NewConsumer(l, bindingConfig(c.bindings...))
 		if !c.isRefused {

@@ -19,17 +19,6 @@ type exchangeBinding struct {
 	matchesAll    bool // whatever the exchange's type is
 }
 
-// predeclaredKinds returns the types of the exchanges that each virtual host has.
-func predeclaredKinds() map[string]string {
-	return map[string]string{
-		"amq.direct":  amqp.ExchangeDirect,
-		"amq.fanout":  amqp.ExchangeFanout,
-		"amq.headers": amqp.ExchangeHeaders,
-		"amq.match":   amqp.ExchangeHeaders,
-		"amq.topic":   amqp.ExchangeTopic,
-	}
-}
-
 // BindExchange declares a queue if it does not exist, and binds it to an exchange of yours; see
 // [ladder.PublisherConfig].Exchange. Use it for a binding that is not in a consumer's Bindings. The
 // exchange needs no declaration, and routes as described at [Broker.Consume]. Without bindingKeys,

@@ -16,6 +16,17 @@ func IsBuiltInKind(kind string) bool {
 	return slices.Contains([]string{amqp.ExchangeTopic, amqp.ExchangeDirect, amqp.ExchangeFanout, amqp.ExchangeHeaders}, kind)
 }
 
+// PredeclaredKinds returns the types of the exchanges that each virtual host has, by name.
+func PredeclaredKinds() map[string]string {
+	return map[string]string{
+		"amq.direct":  amqp.ExchangeDirect,
+		"amq.fanout":  amqp.ExchangeFanout,
+		"amq.headers": amqp.ExchangeHeaders,
+		"amq.match":   amqp.ExchangeHeaders,
+		"amq.topic":   amqp.ExchangeTopic,
+	}
+}
+
 // DurableExchangeRequest returns the request that declares a durable exchange without arguments.
 func DurableExchangeRequest(name, kind string) session.Request {
 	return func(ch *amqp.Channel, noWait bool) error {
