@@ -107,7 +107,8 @@ func TestLoopOfCopiesIsLoggedOnce(t *testing.T) {
 			calls := 0
 			once := middleware.Deduplicate(new(laddertest.Claimer), nil)
 			b.Consume(config, once(func(ctx context.Context, d *ladder.Delivery) error {
-				if calls++; calls > rounds {
+				calls++
+				if calls > rounds {
 					return nil
 				}
 				return b.Publisher().Publish(ctx, "paid", d.Publishing())

@@ -2,6 +2,7 @@ package middleware_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -64,8 +65,7 @@ func queueFor(name string, destinations ...string) ladder.ConsumerConfig {
 	return ladder.ConsumerConfig{Queue: name, Destinations: destinations}
 }
 
-// send does not use the handler's context, which a handler need not pass on.
-func (s *copySite) send(d *ladder.Delivery, c sentCopy) error {
+func (s *copySite) send(ctx context.Context, d *ladder.Delivery, c sentCopy) error {
 	msg := d.Publishing()
 	msg.Body = []byte(c.body)
 	if c.customer != "" {
@@ -75,14 +75,14 @@ func (s *copySite) send(d *ladder.Delivery, c sentCopy) error {
 		msg.MessageId = c.id
 	}
 	publisher := s.broker.PublisherWith(ladder.PublisherConfig{Exchange: c.exchange})
-	return publisher.PublishDelayed(context.Background(), c.to, c.delay, msg)
+	return publisher.PublishDelayed(ctx, c.to, c.delay, msg)
 }
 
 // sendInCalls calls the handler of the message "17" once for each list of copies.
 func (s *copySite) sendInCalls(calls ...[]sentCopy) {
-	s.run(func(_ context.Context, d *ladder.Delivery) error {
+	s.run(func(ctx context.Context, d *ladder.Delivery) error {
 		for _, c := range calls[0] {
-			assert.NoError(s.t, s.send(d, c))
+			assert.NoError(s.t, s.send(ctx, d, c))
 		}
 		if calls = calls[1:]; len(calls) > 0 {
 			return ladder.RetryAfter(time.Minute)
@@ -105,6 +105,15 @@ func (s *copySite) failed(queue string) (bodies []string) {
 		bodies = append(bodies, string(d.Body))
 	}
 	return bodies
+}
+
+// replay sends the failed messages to their queue again. They stay in the failed queue too.
+func (s *copySite) replay(queue string) {
+	for _, d := range s.broker.Failed(queue) {
+		headers := amqp.Table{ladder.HeaderDestination: d.Destination, "ladder.copies": d.Headers["ladder.copies"]}
+		s.broker.Enqueue(queue, amqp.Publishing{MessageId: d.MessageId, Headers: headers, Body: d.Body})
+	}
+	s.broker.Drain()
 }
 
 func boundTo(name string, binding ladder.ExchangeBinding) ladder.ConsumerConfig {
@@ -173,6 +182,10 @@ func TestCopiesForDifferentQueuesTakeEffectOnce(t *testing.T) {
 			boundTo("east", ladder.ExchangeBinding{Kind: "topic", Key: "*.invoice"}), boundTo("west", ladder.ExchangeBinding{Key: "#.ship"}),
 			[]sentCopy{{body: "a", exchange: "events", to: "order.invoice"}, {body: "b", exchange: "events", to: "order.ship"}},
 		},
+		"by an empty routing key": {
+			boundTo("east", ladder.ExchangeBinding{Key: "invoice"}), boundTo("west", ladder.ExchangeBinding{}),
+			[]sentCopy{{body: "a", exchange: "events", to: "invoice"}, {body: "b", exchange: "events"}},
+		},
 		"by header": {
 			boundTo("east", forCustomer("acme")), boundTo("west", forCustomer("globex")),
 			[]sentCopy{{body: "a", exchange: "events", customer: "acme"}, {body: "b", exchange: "events", customer: "globex"}},
@@ -227,12 +240,24 @@ func TestCopyReplacesOneThatWasNotPublished(t *testing.T) {
 		closed := s.broker.PublisherWith(ladder.PublisherConfig{})
 		require.NoError(t, closed.Close(s.t.Context()))
 		s.run(func(ctx context.Context, d *ladder.Delivery) error {
-			assert.Error(t, s.send(d, sentCopy{body: "too late", to: "ship", delay: 100_000 * time.Hour}))
+			assert.Error(t, s.send(ctx, d, sentCopy{body: "too late", to: "ship", delay: 100_000 * time.Hour}))
 			assert.Error(t, closed.Publish(ctx, "ship", d.Publishing()))
 			assert.Error(t, closed.Publish(ctx, "invoice", d.Publishing()))
-			return s.send(d, sentCopy{body: "a", to: "ship"})
+			return s.send(ctx, d, sentCopy{body: "a", to: "ship"})
 		})
 		assert.Equal(t, []string{"a"}, s.handled["office"])
+	})
+}
+
+func TestCopiesNeedNotHaveTheHandlersContext(t *testing.T) {
+	t.Parallel()
+	withCopySite(t, func(s *copySite) {
+		s.receive(queueFor("office", "ship"))
+		other := s.t.Context()
+		s.run(func(_ context.Context, d *ladder.Delivery) error { //nolint:contextcheck // that is the subject
+			return errors.Join(s.send(other, d, sentCopy{body: "a", to: "ship"}), s.send(other, d, sentCopy{body: "b", to: "ship"}))
+		})
+		assert.Equal(t, []string{"b"}, s.failed("office"))
 	})
 }
 
@@ -254,8 +279,8 @@ func TestCopiesWithoutTheirHeaderAreDuplicates(t *testing.T) {
 func TestDifferentCopiesFailBehindAQueueThatSkipsNoDuplicates(t *testing.T) {
 	t.Parallel()
 	withCopySite(t, func(s *copySite) {
-		s.broker.Consume(queueFor("relay", "remind"), func(_ context.Context, d *ladder.Delivery) error {
-			return s.send(d, sentCopy{body: string(d.Body), to: "mail"})
+		s.broker.Consume(queueFor("relay", "remind"), func(ctx context.Context, d *ladder.Delivery) error {
+			return s.send(ctx, d, sentCopy{body: string(d.Body), to: "mail"})
 		})
 		s.receive(queueFor("mailer", "mail"))
 		s.sendInCalls([]sentCopy{{body: "a", to: "remind"}, {body: "b", to: "remind"}})
@@ -268,8 +293,8 @@ func TestDifferentCopiesFailBehindAQueueThatSkipsNoDuplicates(t *testing.T) {
 func TestCopiesThatHaveSharedAQueueCanPartAgain(t *testing.T) {
 	t.Parallel()
 	withCopySite(t, func(s *copySite) {
-		s.broker.Consume(queueFor("office", "invoice", "ship"), func(_ context.Context, d *ladder.Delivery) error {
-			return s.send(d, sentCopy{body: string(d.Body), to: d.Destination + ".done"})
+		s.broker.Consume(queueFor("office", "invoice", "ship"), func(ctx context.Context, d *ladder.Delivery) error {
+			return s.send(ctx, d, sentCopy{body: string(d.Body), to: d.Destination + ".done"})
 		})
 		s.receive(queueFor("east", "invoice.done"))
 		s.receive(queueFor("west", "ship.done"))
@@ -286,8 +311,8 @@ func TestDifferentCopiesForTheirOwnQueueFail(t *testing.T) {
 			if len(d.Body) > 0 {
 				return s.record(ctx, d)
 			}
-			assert.NoError(t, s.send(d, sentCopy{body: "a", to: "paid"}))
-			return s.send(d, sentCopy{body: "b", to: "paid"})
+			assert.NoError(t, s.send(ctx, d, sentCopy{body: "a", to: "paid"}))
+			return s.send(ctx, d, sentCopy{body: "b", to: "paid"})
 		}))
 		assert.Equal(t, []string{"a"}, s.handled["orders"])
 		assert.Len(t, s.broker.Failed("orders"), 1)
@@ -301,14 +326,42 @@ func TestFailedCopiesTakeEffectOnceAfterAReplay(t *testing.T) {
 		s.receive(queueFor("office", "invoice", "ship"))
 		sent := []sentCopy{{body: "a", to: "ship"}, {body: "b", to: "ship"}, {body: "b", to: "ship", delay: time.Hour}, {body: "c", to: "invoice"}}
 		s.sendInCalls(sent, sent)
-		failed := s.broker.Failed("office")
-		require.Len(t, failed, 6)
-		for _, d := range failed {
-			headers := amqp.Table{ladder.HeaderDestination: d.Destination, "ladder.copies": d.Headers["ladder.copies"]}
-			s.broker.Enqueue("office", amqp.Publishing{MessageId: d.MessageId, Headers: headers, Body: d.Body})
-		}
-		s.broker.Drain()
+		require.Len(t, s.broker.Failed("office"), 6)
+		s.replay("office")
 		assert.ElementsMatch(t, []string{"a", "b", "b", "c"}, s.handled["office"])
 		assert.Len(t, s.broker.Failed("office"), 6)
+	})
+}
+
+func TestReplayedCopyIsNotSkippedInTheNextQueue(t *testing.T) {
+	t.Parallel()
+	withCopySite(t, func(s *copySite) {
+		once := middleware.Deduplicate(new(laddertest.Claimer), nil)
+		s.broker.Consume(queueFor("office", "invoice", "ship"), once(func(ctx context.Context, d *ladder.Delivery) error {
+			return s.send(ctx, d, sentCopy{body: string(d.Body), to: "mail"})
+		}))
+		s.receive(queueFor("mailer", "mail"))
+		s.sendInCalls([]sentCopy{{body: "a", to: "invoice"}, {body: "b", to: "ship"}})
+		s.replay("office")
+		assert.Equal(t, []string{"b"}, s.failed("mailer"))
+		s.replay("mailer")
+		assert.Equal(t, []string{"a", "b"}, s.handled["mailer"])
+	})
+}
+
+// A handler may derive an ID from all of a copy.
+func TestEachCallGetsTheSameCopy(t *testing.T) {
+	t.Parallel()
+	withCopySite(t, func(s *copySite) {
+		var made []amqp.Publishing
+		s.broker.Consume(queueFor("repeats", "repeated"), func(_ context.Context, d *ladder.Delivery) error {
+			made = append(made, d.Publishing())
+			return nil
+		})
+		s.broker.LoseAcks(1)
+		require.NoError(t, s.broker.Publisher().Publish(s.t.Context(), "repeated", amqp.Publishing{}))
+		s.broker.Drain()
+		require.Len(t, made, 2)
+		assert.Equal(t, made[0], made[1])
 	})
 }

@@ -1,11 +1,11 @@
 package copies
 
 import (
-	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -53,12 +53,22 @@ func (c *Call) Attach(headers amqp.Table) {
 		return
 	}
 	if c.name == "" {
-		c.name = rand.Text()
 		c.firsts = map[route]*first{}
 		c.latest = map[string][]*first{}
-		runningCalls.Store(c.name, c)
+		c.name = c.register(fmt.Sprint(headers[Header]))
 	}
 	wordsOf(headers).with(callName, c.name).storeIn(headers)
+}
+
+// register adds the call to runningCalls. Each call for a message gets the same name, unless another
+// one is running, because a handler may derive an ID from the headers of its copy.
+func (c *Call) register(header string) (name string) {
+	for i := 0; ; i++ {
+		name = digest(header, strconv.Itoa(i))
+		if _, isTaken := runningCalls.LoadOrStore(name, c); !isTaken {
+			return name
+		}
+	}
 }
 
 // End must be called when the handler has returned.
@@ -67,7 +77,7 @@ func (c *Call) End() {
 	defer c.mu.Unlock()
 	c.ended = true
 	if c.name != "" {
-		runningCalls.Delete(c.name)
+		runningCalls.CompareAndDelete(c.name, c)
 	}
 }
 
@@ -96,10 +106,11 @@ func (c Copy) digests() (headers, contents string) {
 	sent := maps.Clone(c.Headers)
 	maps.DeleteFunc(sent, func(key string, _ any) bool { return wire.IsBrokerHeader(key) || wire.IsReserved(key) })
 	wordsOf(sent).without(callName).storeIn(sent)
-	headers = digest(fmt.Sprint(sent))
+	headers = digest(fmt.Sprintf("%#v", sent))
 	body := sha256.Sum256(c.Body)
 	due := fmt.Sprint(c.Delay, c.At.UnixMilli())
-	return headers, digest(headers, string(body[:]), due, c.Exchange, c.Destination, c.Type, c.CorrelationId, c.ReplyTo, c.AppId, c.ContentType)
+	properties := digest(c.Type, c.CorrelationId, c.ReplyTo, c.AppId, c.ContentType, c.ContentEncoding)
+	return headers, digest(headers, string(body[:]), due, properties, c.Exchange, c.Destination)
 }
 
 // Add compares a copy with the call's earlier ones, and records the result in the headers that will

@@ -38,7 +38,7 @@ func IdentityOf(d *amqp.Delivery, queue, destination string) Identity {
 		return Identity{ID: id, IDOfAllRounds: id}
 	}
 	contents, isSibling := w.siblingContents(destination, d.MessageId)
-	if _, isReplayed := w.get(failedName(queue, d.MessageId, contents)); isReplayed {
+	if w.hasFailed(queue, d.MessageId, contents) {
 		id = derivedID(id, contents)
 		isSibling = false
 	}
@@ -71,7 +71,11 @@ func (w words) followUp(queue, messageID string) (round int, firstDestination st
 
 // Mark records in the headers of a copy that a handler of the queue has made it from d.
 func Mark(headers amqp.Table, d *amqp.Delivery, queue, destination string) {
-	w := wordsOf(d.Headers).without(callName).without(afterPrefix) // they describe only the way to this queue
+	w := wordsOf(d.Headers)
+	if contents, _ := w.siblingContents(destination, d.MessageId); w.hasFailed(queue, d.MessageId, contents) {
+		w = w.with(siblingName(d.MessageId), contents) // or the next queue could skip what the replay has saved
+	}
+	w = w.without(callName).without(afterPrefix) // they describe only the way to this queue
 	round, firstDestination, isFollowUp := w.followUp(queue, d.MessageId)
 	if !isFollowUp {
 		firstDestination = digest(destination)

@@ -53,9 +53,7 @@ func (r *Receiver) AddBinding(exchange, kind, key string, arguments amqp.Table) 
 		r.byHeaders = append(r.byHeaders, exchange)
 		return
 	}
-	ignoresKey := kind == amqp.ExchangeFanout || kind == amqp.ExchangeHeaders
-	mayBeFanout := kind == "" && key == ""
-	if ignoresKey || mayBeFanout {
+	if kind == amqp.ExchangeFanout || kind == amqp.ExchangeHeaders {
 		key = "#"
 	}
 	r.patterns = append(r.patterns, targetOf(exchange, key))
@@ -106,4 +104,10 @@ func (w words) siblingContents(destination, messageID string) (contents string, 
 		return contents, true
 	}
 	return w.get(siblingName(messageID))
+}
+
+// hasFailed reports whether a sibling with these contents has been in a queue's failed queue.
+func (w words) hasFailed(queue, messageID, contents string) bool {
+	_, found := w.get(failedName(queue, messageID, contents))
+	return found
 }
