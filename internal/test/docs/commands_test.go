@@ -47,7 +47,7 @@ func TestContainersListenOnlyOnLoopback(t *testing.T) {
 // The documents use only options that curl 7.81, of Ubuntu 22.04, has. It lacks --json, for example.
 func TestCurlCommandsWorkOnUbuntu2204(t *testing.T) {
 	t.Parallel()
-	known := []string{"-d", "-LO", "--data-binary", "--fail", "--header", "--user"}
+	known := []string{"-d", "-LO", "--data-binary", "--fail", "--header", "--request", "--user"}
 	for name, document := range files(t, ".md") {
 		for _, command := range regexp.MustCompile("\\bcurl (?:\\\\\n|[^`|\n])*").FindAllString(document, -1) {
 			for word := range strings.FieldsSeq(command) {
