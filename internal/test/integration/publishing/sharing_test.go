@@ -114,7 +114,7 @@ func TestLostChannel(t *testing.T) {
 	close(release)
 	require.NoError(t, fixture.Receive(t, ends))
 	_, events := o.Seen()
-	assert.Equal(t, []string{"up", "up"}, events)
+	assert.Equal(t, []string{"up", "up", "up"}, events, "the cancelled consumer borrows a third connection, and none is lost")
 }
 
 // garbling puts a proxy in front of a broker, and returns its URL. The proxy claims a huge size for
