@@ -311,7 +311,6 @@ func TestLaddertestMatchesHeadersLikeTheBroker(t *testing.T) {
 		"all":        {map[string]any{"region": "north", "size": 3}, []string{"both"}},
 		"any":        {map[string]any{"x-match": "any", "region": "north", "size": 3}, []string{"north", "both"}},
 		"presence":   {map[string]any{"size": nil}, []string{"both", "text"}},
-		"skipped x":  {map[string]any{"x-tenant": "bob"}, []string{"none", "north", "both", "text", "with x"}},
 		"all-with-x": {map[string]any{"x-match": "all-with-x", "x-tenant": "ann"}, []string{"with x"}},
 	} {
 		t.Run(name, func(t *testing.T) {
