@@ -254,7 +254,7 @@ func TestCopiesNeedNotHaveTheHandlersContext(t *testing.T) {
 	withCopySite(t, func(s *copySite) {
 		s.receive(queueFor("office", "ship"))
 		other := s.t.Context()
-		s.run(func(_ context.Context, d *ladder.Delivery) error { //nolint:contextcheck // that is the subject
+		s.run(func(_ context.Context, d *ladder.Delivery) error {
 			return errors.Join(s.send(other, d, sentCopy{body: "a", to: "ship"}), s.send(other, d, sentCopy{body: "b", to: "ship"}))
 		})
 		assert.Equal(t, []string{"b"}, s.failed("office"))
