@@ -219,6 +219,8 @@ func TestBindingsReturnAfterADeletedExchange(t *testing.T) {
 
 			require.NoError(t, s.ch.ExchangeDelete("shop", false, true))
 			s.declareShop()
+			// On RabbitMQ 4.3.6, a renewal that meets the deletion can leave a binding that routes nothing.
+			require.NoError(t, s.ch.QueueUnbind("billing", "order.#", "shop", nil))
 			s.waitUntilBound("order.after-replacement")
 			s.waitFor("the consumer stays unhealthy", func() bool { return c.Healthy() == nil })
 		})
