@@ -94,5 +94,7 @@ func TestFaultLongNodeOfAClassicQueueIsKilled(t *testing.T) {
 
 	require.NoError(t, context.Cause(early))
 	require.NoError(t, context.Cause(late))
-	assert.Equal(t, 4, strings.Count(log.String(), "ladder: connected"), log.String())
+	// The consumer of the long name can't ask for its queue's type, so it borrows a connection once.
+	assert.Equal(t, 1, strings.Count(log.String(), "uses a separate connection"), log.String())
+	assert.Equal(t, 5, strings.Count(log.String(), "ladder: connected"), log.String())
 }
