@@ -85,9 +85,15 @@ func TestPolicyForAllQueuesLetsDelayedMessagesWait(t *testing.T) {
 	l := fixture.MustLadder(t, ladder.Config{Levels: 2})
 	fixture.DeclareBound(t, fixture.Declare(t, l, url), l, "mailer", "mail")
 	publisher := fixture.NewPublisher(t, l, ladder.PublisherConfig{Connection: fixture.Patient(url)})
-	for range sent {
-		require.NoError(t, publisher.PublishDelayed(ctx, "mail", 2*time.Second, amqp.Publishing{}))
+	send := func(n int) {
+		for range n {
+			require.NoError(t, publisher.PublishDelayed(ctx, "mail", 2*time.Second, amqp.Publishing{}))
+		}
 	}
+	// A quorum queue takes a whole burst, and only refuses what comes after it has passed its limit.
+	send(limit + 1)
+	fixture.WaitForCount(t, url, "mailer", limit+1)
+	send(sent - limit - 1)
 
 	api, err := management.New(management.Config{URL: broker.ManagementURL(), Timeout: testwait.Limit})
 	require.NoError(t, err)
