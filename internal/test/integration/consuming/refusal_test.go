@@ -101,8 +101,8 @@ func TestFaultLongMessagesThatFitNowhere(t *testing.T) {
 		require.NoError(t, ch.Publish("", "work", true, false, amqp.Publishing{MessageId: fmt.Sprint("good", i)}))
 	}
 	fixture.WaitForCount(t, url, "work", 2+good)
-	size := func(bytes int) []string {
-		return []string{"eval", fmt.Sprintf("application:set_env(rabbit, max_message_size, %d), persistent_term:put(max_message_size, %[1]d).", bytes)}
+	size := func(bytes int) string {
+		return fmt.Sprintf("application:set_env(rabbit, max_message_size, %d), persistent_term:put(max_message_size, %[1]d).", bytes)
 	}
 	fixture.Change(t, broker, size(100_000), size(16<<20))
 	var seen tallied

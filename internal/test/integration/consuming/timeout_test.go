@@ -22,9 +22,9 @@ import (
 // consumers, so no other test may run in parallel.
 func setConsumerTimeout(t *testing.T, broker *brokertest.Broker, timeout time.Duration) {
 	t.Helper()
-	set := func(consumer, tick time.Duration) []string {
-		return []string{"eval", fmt.Sprintf("application:set_env(rabbit, consumer_timeout, %d), application:set_env(rabbit, channel_tick_interval, %d).",
-			consumer.Milliseconds(), tick.Milliseconds())}
+	set := func(consumer, tick time.Duration) string {
+		return fmt.Sprintf("application:set_env(rabbit, consumer_timeout, %d), application:set_env(rabbit, channel_tick_interval, %d).",
+			consumer.Milliseconds(), tick.Milliseconds())
 	}
 	fixture.Change(t, broker, set(timeout, 200*time.Millisecond), set(30*time.Minute, time.Minute))
 }

@@ -27,8 +27,8 @@ func smallFrames(t *testing.T, broker *brokertest.Broker) int {
 	if strings.HasPrefix(broker.Version(), "4.") {
 		size = 8192
 	}
-	set := func(size int) []string {
-		return []string{"eval", fmt.Sprintf("application:set_env(rabbit, frame_max, %d).", size)}
+	set := func(size int) string {
+		return fmt.Sprintf("application:set_env(rabbit, frame_max, %d).", size)
 	}
 	fixture.Change(t, broker, set(size), set(128<<10))
 	return size
