@@ -15,6 +15,7 @@ func TestAddTimersInTheBrowser(t *testing.T) {
 	t.Parallel()
 	for zone, scripts := range map[string]bool{"Europe/Berlin": true, "UTC": false} {
 		s := newTimerSite(t)
+		s.browser = fullBrowser
 		s.claimed(destination, "a", 1, "-infinity")
 		location, err := time.LoadLocation(zone)
 		require.NoError(t, err)

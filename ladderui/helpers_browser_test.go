@@ -21,16 +21,35 @@ import (
 	"github.com/rabbitladder/ladder/internal/test/testwait"
 )
 
-// browser is shared by all tests.
-var browser struct {
+// A browser is shared by tests, and starts when the first one needs it.
+type browser struct {
 	sync.Once
-	ctx context.Context //nolint:containedctx // chromedp's contexts are its handles
-	err error
+	program string          // "" lets chromedp find one
+	ctx     context.Context //nolint:containedctx // chromedp's contexts are its handles
+	err     error
 }
 
-func startBrowser(tb testing.TB) (context.Context, error) {
+var (
+	// headlessShell is Chromium's engine alone, which needs half the CPU time.
+	headlessShell = &browser{program: "chromium-headless-shell"}
+	// fullBrowser is for tests of reloads and of the history, where the shell can behave differently.
+	fullBrowser = &browser{}
+)
+
+// usualBrowser returns the headless shell if it is installed.
+func usualBrowser() *browser {
+	if _, err := exec.LookPath(headlessShell.program); err != nil {
+		return fullBrowser
+	}
+	return headlessShell
+}
+
+func (b *browser) start(tb testing.TB) (context.Context, error) {
 	tb.Helper()
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox, chromedp.WSURLReadTimeout(testwait.Limit))
+	if b.program != "" {
+		options = append(options, chromedp.ExecPath(b.program))
+	}
 	allocator, end := chromedp.NewExecAllocator(context.Background(), options...)
 	brokertest.AfterTests(tb, func() error {
 		end()
@@ -55,12 +74,13 @@ func (s *site) open(path string, scripts bool) *tab {
 func (s *site) openURL(url string, scripts bool) *tab {
 	s.Helper()
 	testserver.Slow(s.TB)
-	browser.Do(func() { browser.ctx, browser.err = startBrowser(s) }) //nolint:fatcontext // once
-	if errors.Is(browser.err, exec.ErrNotFound) && os.Getenv("CI") == "" {
+	b := cmp.Or(s.browser, usualBrowser())
+	b.Do(func() { b.ctx, b.err = b.start(s) })
+	if errors.Is(b.err, exec.ErrNotFound) && os.Getenv("CI") == "" {
 		s.Skip("there is no Chromium: run scripts/ensure-chromium")
 	}
-	require.NoError(s, browser.err)
-	ctx, cancel := chromedp.NewContext(browser.ctx)
+	require.NoError(s, b.err)
+	ctx, cancel := chromedp.NewContext(b.ctx)
 	s.Cleanup(cancel)
 	_, err := chromedp.Call(ctx, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: !scripts})
 	require.NoError(s, err)

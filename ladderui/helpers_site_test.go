@@ -39,6 +39,7 @@ type site struct {
 	failed    int                             // how many messages have failed
 	last      atomic.Pointer[ladder.Delivery] // the last message that the handler took
 	late      lateLog
+	browser   *browser // nil for the usual one
 }
 
 // A lateLog collects the lines of a log that are about late messages.

@@ -128,6 +128,7 @@ func TestAQuestionAboutResendingIsNoRedirect(t *testing.T) {
 func TestAReloadWithoutScriptsKeepsALaterPause(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
+	s.browser = fullBrowser
 	require.NoError(t, s.operator.Pause(testwait.Context(t), queue))
 	s.await("findings", "queue-paused")
 	page := s.open("findings", false)

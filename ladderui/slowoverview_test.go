@@ -150,6 +150,7 @@ func TestASlowOverviewIsNotOutOfDateWhileItsReaderLeaves(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t, nil)
+			s.browser = fullBrowser
 			require.NoError(t, s.operator.Pause(testwait.Context(t), queue))
 			s.await("", "Resume mailer")
 			s.holdInspections()
