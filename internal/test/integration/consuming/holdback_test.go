@@ -164,9 +164,9 @@ func TestFaultGateAndTheBrokersTimeout(t *testing.T) {
 	}
 }
 
-// TestFaultOutageWithThreeReplicas has an outage of 20 s, with a policy that gives up after 6 s. One
-// replica dies in the middle of a probe.
-func TestFaultOutageWithThreeReplicas(t *testing.T) {
+// TestFaultLongOutageWithThreeReplicas has an outage of 20 s, with a policy that gives up after 6 s.
+// One replica dies in the middle of a probe.
+func TestFaultLongOutageWithThreeReplicas(t *testing.T) {
 	t.Parallel()
 	s := newService(t, brokertest.VHost(t), amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": int64(3)})
 	s.ladder = fixture.FaultLadder(t)

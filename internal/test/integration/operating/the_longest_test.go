@@ -20,7 +20,7 @@ import (
 // A message that should have changed levels while the broker was down is late by up to the outage,
 // even if it is due long after. Realign corrects that, even if it is killed in between. With this
 // ladder's unit, four minutes correspond to ten with the default unit.
-func TestFaultRealignAfterAnOutage(t *testing.T) {
+func TestFaultLongRealignAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	const messages = 1500
 	config := ladder.Config{Levels: 10, Unit: 400 * time.Millisecond}
