@@ -37,7 +37,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stages: [slow, faults, modules, dist compat, golden lint, race cross]
+        stages: [slow, faults, modules, dist compat, golden lint, race sim_race cross]
     uses: ./.github/workflows/stages.yml
     with:
       stages: ${{ matrix.stages }}
