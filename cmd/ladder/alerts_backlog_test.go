@@ -62,6 +62,10 @@ func TestAlertsOfStoppedMessages(t *testing.T) {
 		s := idleLadder(at)
 		s.series.queue("a", "stopped", "7x1500", "7x100 0x10 7x1400") // an operator lists them
 		s.alerts = alerts
+		_, rules := rulesOf(t, s.arguments...)
+		s.test(t, directoryWith(t, rules["LadderStoppedNotEmpty"]), rules)
+
+		s.every = "15m" // the other rules stay silent, also while the operator lists
 		s.check(t)
 	}
 }

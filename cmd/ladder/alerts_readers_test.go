@@ -75,15 +75,9 @@ func TestAlertsTellReadersFromConsumers(t *testing.T) {
 			"alert_rule_test": looks,
 		})
 	}
-	directory := t.TempDir()
-	write := func(name string, content any) {
-		text, err := yaml.Marshal(content)
-		require.NoError(t, err)
-		require.NoError(t, os.WriteFile(filepath.Join(directory, name), text, 0o600))
-	}
-	// With all rules, promtool would take several times as long.
-	group := ruleGroup{Name: "ladder", Rules: []alertRule{rules["LadderFailedNotEmpty"], rules["LadderParkingNotEmpty"]}}
-	write("alerts.yml", ruleFile{[]ruleGroup{group}})
-	write("test.yml", map[string]any{"rule_files": []string{"alerts.yml"}, "evaluation_interval": promDuration(evaluation), "tests": tests})
+	directory := directoryWith(t, rules["LadderFailedNotEmpty"], rules["LadderParkingNotEmpty"])
+	text, err := yaml.Marshal(map[string]any{"rule_files": []string{"alerts.yml"}, "evaluation_interval": promDuration(evaluation), "tests": tests})
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(filepath.Join(directory, "test.yml"), text, 0o600))
 	promtool(t, "test", "rules", filepath.Join(directory, "test.yml"))
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -59,6 +60,17 @@ func rulesOf(t *testing.T, arguments ...string) (directory string, rules map[str
 	return directory, file.byName(t)
 }
 
+// directoryWith returns a directory whose alerts.yml has only the given rules. promtool takes many times as
+// long with all of them.
+func directoryWith(t *testing.T, rules ...alertRule) (directory string) {
+	t.Helper()
+	text, err := yaml.Marshal(ruleFile{[]ruleGroup{{Name: "ladder", Rules: rules}}})
+	require.NoError(t, err)
+	directory = t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(directory, "alerts.yml"), text, 0o600))
+	return directory
+}
+
 // byName returns the rules by the name of the alert, or of the level for LadderLevelNotFalling.
 func (f ruleFile) byName(t *testing.T) map[string]alertRule {
 	t.Helper()
@@ -81,6 +93,7 @@ type scenario struct {
 	series    scraped
 	other     scraped // other series that must give the same alerts, or nil
 	interval  string  // of scrapes
+	every     string  // how often the rules are evaluated; by default each minute
 	at        string  // when to check the alerts
 	alerts    []firing
 	present   []string // selectors that must select something
@@ -145,7 +158,7 @@ func (s *scenario) test(t *testing.T, directory string, rules map[string]alertRu
 			tests = append(tests, map[string]any{"interval": s.interval, "input_series": inputs, "alert_rule_test": looks, "promql_expr_test": expressions})
 		}
 	}
-	text, err := yaml.Marshal(map[string]any{"rule_files": []string{"alerts.yml"}, "evaluation_interval": "1m", "tests": tests})
+	text, err := yaml.Marshal(map[string]any{"rule_files": []string{"alerts.yml"}, "evaluation_interval": cmp.Or(s.every, "1m"), "tests": tests})
 	require.NoError(t, err)
 	file := filepath.Join(directory, "test.yml")
 	require.NoError(t, os.WriteFile(file, text, 0o600))
