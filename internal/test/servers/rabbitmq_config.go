@@ -42,15 +42,21 @@ func (p profile) settings() map[string]string {
 // envConfig returns rabbitmq-env.conf for a node that finds the preload's library at a path. Only
 // RabbitMQ's scripts read that file, so an image's entrypoint runs without the library.
 func (p profile) envConfig(library string) string {
-	if p.preload.Library == "" {
-		return ""
-	}
 	var config strings.Builder
-	for _, variable := range append([]string{"LD_PRELOAD=" + library}, p.preload.Env...) {
-		fmt.Fprintf(&config, "export %q\n", variable)
+	if !p.durable {
+		config.WriteString(batchScheduling)
+	}
+	if p.preload.Library != "" {
+		for _, variable := range append([]string{"LD_PRELOAD=" + library}, p.preload.Env...) {
+			fmt.Fprintf(&config, "export %q\n", variable)
+		}
 	}
 	return config.String()
 }
+
+// batchScheduling does for a broker on Linux what .ci/run does for the tests: a thread that wakes up
+// does not interrupt a running one. A container would not inherit that policy.
+const batchScheduling = "chrt --batch --pid 0 $$ 2>/dev/null || true\n"
 
 // testFlags stop idle schedulers of Erlang from spinning, which would take CPU time from the
 // tests. They also make Erlang follow changes of the machine's clock at once. By default it lags

@@ -22,3 +22,9 @@ func TestOnlyTheBrokersOfTestsSkipSyncs(t *testing.T) {
 		assert.Equal(t, durable, dataParent(t.Context(), p.durable) == "/var/tmp")
 	}
 }
+
+func TestOnlyTheBrokersOfTestsChangeTheirScheduling(t *testing.T) {
+	t.Parallel()
+	assert.Contains(t, profileOf(false).envConfig(""), "chrt")
+	assert.Empty(t, profileOf(true).envConfig(""))
+}

@@ -157,6 +157,7 @@ func brokerRequest(p profile, config, cookie string) testcontainers.ContainerReq
 	file := func(path string, mode int64, content string) testcontainers.ContainerFile {
 		return testcontainers.ContainerFile{ContainerFilePath: path, FileMode: mode, Reader: strings.NewReader(content)}
 	}
+	const library = "/etc/rabbitmq/preload.so"
 	request := testcontainers.ContainerRequest{
 		Env: map[string]string{"TZ": dockerZone},
 		// The files belong to root until the image's entrypoint changes that. So everyone must be
@@ -165,6 +166,7 @@ func brokerRequest(p profile, config, cookie string) testcontainers.ContainerReq
 			file("/etc/rabbitmq/conf.d/99-brokertest.conf", 0o644, config),
 			file("/etc/rabbitmq/advanced.config", 0o644, p.advanced),
 			file("/etc/rabbitmq/enabled_plugins", 0o644, p.plugins),
+			file("/etc/rabbitmq/rabbitmq-env.conf", 0o644, p.envConfig(library)),
 			file(dockerData+"/.erlang.cookie", 0o400, cookie),
 		},
 	}
@@ -175,10 +177,8 @@ func brokerRequest(p profile, config, cookie string) testcontainers.ContainerReq
 		}
 	}
 	if p.preload.Library != "" {
-		const library = "/etc/rabbitmq/preload.so"
-		request.Files = append(request.Files,
-			testcontainers.ContainerFile{HostFilePath: p.preload.Library, ContainerFilePath: library, FileMode: 0o755},
-			file("/etc/rabbitmq/rabbitmq-env.conf", 0o644, p.envConfig(library)))
+		preload := testcontainers.ContainerFile{HostFilePath: p.preload.Library, ContainerFilePath: library, FileMode: 0o755}
+		request.Files = append(request.Files, preload)
 	}
 	return request
 }
