@@ -65,7 +65,7 @@ func TestAlertsOfStoppedMessages(t *testing.T) {
 		_, rules := rulesOf(t, s.arguments...)
 		s.test(t, directoryWith(t, rules["LadderStoppedNotEmpty"]), rules)
 
-		s.every = "15m" // the other rules stay silent, also while the operator lists
+		s.every = "15m" // enough to see that no other alert fires after a day
 		s.check(t)
 	}
 }

@@ -60,8 +60,8 @@ func rulesOf(t *testing.T, arguments ...string) (directory string, rules map[str
 	return directory, file.byName(t)
 }
 
-// directoryWith returns a directory whose alerts.yml has only the given rules. promtool takes many times as
-// long with all of them.
+// directoryWith returns a directory whose alerts.yml has only the given rules. promtool takes many
+// times as long with all of them.
 func directoryWith(t *testing.T, rules ...alertRule) (directory string) {
 	t.Helper()
 	text, err := yaml.Marshal(ruleFile{[]ruleGroup{{Name: "ladder", Rules: rules}}})

@@ -54,8 +54,8 @@ func (p profile) envConfig(library string) string {
 	return config.String()
 }
 
-// batchScheduling does for a broker on Linux what .ci/run does for the tests: a thread that wakes up
-// does not interrupt a running one. A container would not inherit that policy.
+// batchScheduling does for a broker on Linux what .ci/run does for the tests: a thread that wakes
+// up does not interrupt a running one. A container would not inherit that policy.
 const batchScheduling = "chrt --batch --pid 0 $$ 2>/dev/null || true\n"
 
 // testFlags stop idle schedulers of Erlang from spinning, which would take CPU time from the
